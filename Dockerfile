@@ -21,4 +21,4 @@ WORKDIR /var/lib/etcd
 # With TLS, replace it: docker run --health-cmd 'etcdctl endpoint health', with the variables ETCDCTL_*.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m CMD ["bash", "-c", \
     "exec 3<>/dev/tcp/127.0.0.1/2379 && printf 'GET /health HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '\"health\":\"true\"' <&3"]
-ENTRYPOINT ["/opt/etcdpy/bin/python", "-m", "etcdpy.container"]
+ENTRYPOINT ["/opt/etcdpy/bin/python", "-m", "etcdpy.commands.container"]

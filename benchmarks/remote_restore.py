@@ -39,7 +39,7 @@ def measure(files: dict[str, bytes], data_dir: Path, latency_s: float, outage_s:
 
     with serving(files) as server:
         server.latency_s, server.before = latency_s, maybe_fail
-        command = [sys.executable, "-m", "etcdpy.utl.main", "backup", "restore", server.url]
+        command = [sys.executable, "-m", "etcdpy.commands.utl.main", "backup", "restore", server.url]
         began, cpu_began = time.perf_counter(), sum(os.times()[2:4])
         mock_began = time.process_time()
         subprocess.run([*command, f"--data-dir={data_dir}"], check=True, stdout=subprocess.DEVNULL)

@@ -23,13 +23,13 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
-from etcdpy.backup.applying import Replayer
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.bases import no_progress, opened_base
-from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.format import BaseState, Mark, Timeline
-from etcdpy.backup.replay import apply_segment
-from etcdpy.backup.store import open_store
+from etcdpy.operations.backup.applying import Replayer
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.bases import no_progress, opened_base
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.format import BaseState, Mark, Timeline
+from etcdpy.operations.backup.replay import apply_segment
+from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import encode_request
@@ -103,7 +103,7 @@ def measure_replay(archive: Archive, directory: Path, count: int) -> dict[str, f
 
 def measure_restore(archive: Archive, directory: Path) -> dict[str, float]:
     """Return the duration and the most memory of a restore."""
-    command = [sys.executable, "-m", "etcdpy.utl.main", "backup", "restore", archive.store.url]
+    command = [sys.executable, "-m", "etcdpy.commands.utl.main", "backup", "restore", archive.store.url]
     began, most = time.perf_counter(), 0
     with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process:
         while process.poll() is None:

@@ -12,12 +12,12 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from etcdpy import bolt
-from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
-from etcdpy.mvcc.key_counts import SEGMENT_KEYS_MAX, count_row
-from etcdpy.mvcc.key_index import encode_entry
-from etcdpy.mvcc.records import encode_key_value, encode_revision
-from etcdpy.wire.protobuf import encode_varint
+from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, count_row
+from etcdpy.state.mvcc.key_index import encode_entry
+from etcdpy.state.mvcc.records import encode_key_value, encode_revision
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from tests.support.programs import reference_program
 from tests.support.server import Server
 

@@ -1,5 +1,5 @@
 """Runs the `etcdpy` command for `python -m etcdpy`."""
 
-from etcdpy.cli import main
+from etcdpy.commands.cli import main
 
 raise SystemExit(main())

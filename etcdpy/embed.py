@@ -20,31 +20,29 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.systems import NEEDS_UNIX, is_unix
+from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
 
 if not is_unix():
     raise ImportError(NEEDS_UNIX.format("etcdpy.embed"))
 if not __debug__:
     raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
-from etcdpy import process, wal
-from etcdpy.auth import AuthError
-from etcdpy.backend import BackendError, BackendFull, explained
-from etcdpy.cluster.bootstrap import BootstrapError
-from etcdpy.cluster.membership import CorruptMembership
-from etcdpy.cluster.urls import parse_urls
+from etcdpy.api.peer.initial_cluster import find_cluster
+from etcdpy.api.peer.local_member import LocalMemberAdapter
+from etcdpy.api.peer.port import PeerPort, local_address_of
+from etcdpy.api.rpc.port.member_port import StatusSources, member_listeners
+from etcdpy.api.v2.extension import V2Extension
+from etcdpy.api.v2.http.keys import V2Api
+from etcdpy.api.v2.raft_statistics import Statistics
+from etcdpy.config import process
+from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import NEEDS_TRACING
 from etcdpy.config.value_types import ConfigError
-from etcdpy.console.console import Console
-from etcdpy.deprecated import add_aliases
-from etcdpy.logs.logger import Logger, error_text
-from etcdpy.memory import save_address_space
-from etcdpy.metrics.process import process_families
-from etcdpy.peer.initial_cluster import find_cluster
-from etcdpy.peer.local_member import LocalMemberAdapter
-from etcdpy.peer.port import PeerPort, local_address_of
-from etcdpy.rpc.port.member_port import StatusSources, member_listeners
+from etcdpy.foundation.deprecated import add_aliases
+from etcdpy.foundation.memory import save_address_space
+from etcdpy.foundation.metrics.process import process_families
+from etcdpy.operations.console.console import Console
 from etcdpy.server import backup_settings, force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
 from etcdpy.server.background.defragmentation import defragment, is_worthwhile
@@ -64,21 +62,24 @@ from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.root_user import RootUserSetup
-from etcdpy.v2.extension import V2Extension
-from etcdpy.v2.http.keys import V2Api
-from etcdpy.v2.raft_statistics import Statistics
-from etcdpy.wal import WalError
+from etcdpy.state.auth import AuthError
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.membership import CorruptMembership
+from etcdpy.state.cluster.urls import parse_urls
+from etcdpy.storage import wal
+from etcdpy.storage.backend import BackendError, BackendFull, explained
+from etcdpy.storage.wal import WalError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
-    from etcdpy.backup.archiver.service import Backup
-    from etcdpy.cluster.bootstrap import Cluster
-    from etcdpy.metrics import Family
-    from etcdpy.peer.tls import PeerTls
-    from etcdpy.rpc.port.listeners import Listeners
-    from etcdpy.srv_records import SrvResolver
-    from etcdpy.tracing.tracing import Tracing
+    from etcdpy.api.peer.tls import PeerTls
+    from etcdpy.api.rpc.port.listeners import Listeners
+    from etcdpy.foundation.metrics import Family
+    from etcdpy.net.srv_records import SrvResolver
+    from etcdpy.operations.backup.archiver.service import Backup
+    from etcdpy.operations.tracing.tracing import Tracing
+    from etcdpy.state.cluster.bootstrap import Cluster
 
 SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default (a collection every 700 allocations) only wastes time.
@@ -286,7 +287,7 @@ class Server:
 
     async def _become_voter(self) -> None:
         """Wait for promotion to voter. The client port opens afterwards, so a healthy member is a voter."""
-        from etcdpy.join.joiner import promote
+        from etcdpy.operations.join.joiner import promote
 
         promotion = self._loop.create_task(promote(self.member, self.log, self.root_password))
         try:
@@ -446,7 +447,7 @@ async def start(
 
 async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> None:
     """Raise BootstrapError if a leftover `--force-new-cluster` flag would remove a running voter."""
-    from etcdpy.join.force_check import check_force
+    from etcdpy.operations.join.force_check import check_force
 
     where, files = bootstrap.layout(config), wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
     if force_flag.is_repeated(config, files, where.wal_dir):
@@ -462,14 +463,14 @@ def _databases_before_start(config: Config, log: Logger) -> DatabaseFiles:
 
 async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Server:
     """Create the server for `--join`. A member without data first waits to join or bootstrap a cluster."""
-    from etcdpy.join.founding import is_founder
+    from etcdpy.operations.join.founding import is_founder
 
     if bootstrap.has_data(config):
         server = Server(config, log, None, tls)
     else:
         # Imported here because it needs the gRPC library, which the server does not otherwise load.
-        from etcdpy.join.decision import Found
-        from etcdpy.join.joiner import find_place
+        from etcdpy.operations.join.decision import Found
+        from etcdpy.operations.join.joiner import find_place
 
         # If the database exists but the WAL is misplaced, fail before this member removes itself from the
         # cluster.
@@ -558,7 +559,7 @@ def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
     if not any(wanted):
         return None
     # Imported here because `cryptography` is slow to import and most members in tests use no TLS.
-    from etcdpy.peer.tls import PeerTls
+    from etcdpy.api.peer.tls import PeerTls
 
     return PeerTls(config, log)
 
@@ -567,7 +568,7 @@ def _backup(config: Config, log: Logger) -> Backup | None:
     """Return the continuous backup, or None if `--backup-url` is not set. Raises ConfigError."""
     if not config.backup_url:
         return None
-    from etcdpy.backup.archiver.service import Backup
+    from etcdpy.operations.backup.archiver.service import Backup
 
     return Backup(config, log)
 
@@ -575,7 +576,7 @@ def _backup(config: Config, log: Logger) -> Backup | None:
 def _tracing_type() -> type[Tracing]:
     """Import and return `Tracing`. Raises StartFailed if the `tracing` extra is not installed."""
     try:
-        from etcdpy.tracing.tracing import Tracing
+        from etcdpy.operations.tracing.tracing import Tracing
     except ModuleNotFoundError as error:
         raise StartFailed(NEEDS_TRACING) from error
     return Tracing

@@ -31,12 +31,12 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 hypothesis.settings.load_profile("ci")
 
 import etcdpy  # noqa: E402
-from etcdpy.compilation import PURE, prefer_sources  # noqa: E402
+from etcdpy.foundation.compilation import PURE, prefer_sources  # noqa: E402
 
 if PURE not in os.environ:
     prefer_sources(etcdpy.__path__[0])
 
-from etcdpy.tls import watched_files  # noqa: E402
+from etcdpy.net.tls import watched_files  # noqa: E402
 from tests.support import groups, speed  # noqa: E402 - needs the path above
 from tests.support.client import Client  # noqa: E402
 from tests.support.programs import Kind, candidate_kind, reference_kind  # noqa: E402

@@ -13,16 +13,16 @@ import lmdb
 import pytest
 from packaging.requirements import Requirement
 
-from etcdpy.auth import passwords
-from etcdpy.backend import Backend, BackendError
 from etcdpy.client import Client, EtcdError
+from etcdpy.state.auth import passwords
+from etcdpy.storage.backend import Backend, BackendError
 from tests.support.server import Server
 
 ROOT = Path(__file__).resolve().parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 CREATE_AND_DEFRAGMENT = """
 import pathlib, sys
-from etcdpy.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, Bucket
 
 backend = Backend.open(pathlib.Path(sys.argv[1]))
 backend.put(Bucket.META, b"a", b"1")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.escaping import printable
+from etcdpy.foundation.escaping import printable
 
 
 @pytest.mark.parametrize(

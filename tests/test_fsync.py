@@ -9,13 +9,14 @@ import sys
 
 import pytest
 
-from etcdpy import embed, fsync
+from etcdpy import embed
 from etcdpy.client import Client
+from etcdpy.commands.ctl import main as ctl
+from etcdpy.commands.utl import main as utl
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.ctl import main as ctl
-from etcdpy.logs.logger import Logger
-from etcdpy.tls.certificates import make_self_signed
-from etcdpy.utl import main as utl
+from etcdpy.foundation import fsync
+from etcdpy.net.tls.certificates import make_self_signed
 
 F_FULLFSYNC = 51
 

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from etcdpy import memory
-from etcdpy.backend import Backend, BackendError, Bucket, address_space
+from etcdpy.foundation import memory
+from etcdpy.storage.backend import Backend, BackendError, Bucket, address_space
 
 MIB = 1 << 20
 LIMIT = str(512 * MIB)
@@ -109,7 +109,7 @@ def test_a_full_map_names_the_limit(tmp_path, limit_addresses):
 
 THREADS = """
 import resource, threading
-from etcdpy import memory
+from etcdpy.foundation import memory
 resource.setrlimit(resource.RLIMIT_AS, (4 << 30, 4 << 30))
 memory.save_address_space()
 threading.stack_size(1 << 20)

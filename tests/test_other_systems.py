@@ -16,11 +16,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 SIMULATE = (sys.executable, str(Path(__file__).parent / "support" / "other_systems.py"))
 PROGRAM = """
 import asyncio, importlib, pkgutil, sys
-import etcdpy.client, etcdpy.ctl, etcdpy.peer.srv_discovery, etcdpy.testing.pytest_plugin
+import etcdpy.client, etcdpy.commands.ctl, etcdpy.api.peer.srv_discovery, etcdpy.testing.pytest_plugin
 from etcdpy.client import AsyncClient, Client
-from etcdpy.ctl.main import main
+from etcdpy.commands.ctl.main import main
 
-for package in (etcdpy.client, etcdpy.ctl):
+for package in (etcdpy.client, etcdpy.commands.ctl):
     for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
         importlib.import_module(module.name)
 
@@ -54,7 +54,9 @@ def run(system, *arguments, directory=".", **options):
 def test_member_on_macos_keeps_its_data(server):
     with Client(server.endpoint) as client:
         client.put("kept", "1")
-    assert run("darwin", "etcdpy.ctl.main", f"--endpoints={server.endpoint}", "defrag").returncode == 0
+    assert (
+        run("darwin", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}", "defrag").returncode == 0
+    )
     assert '"level":"error"' not in server.log
     with Client(server.restart().endpoint) as client:
         assert client.get("kept").value == b"1"
@@ -69,7 +71,7 @@ def test_client_and_commands_run(server, system, tmp_path):
 
 
 def test_pipes_on_windows_carry_utf8_and_may_close(server):
-    ctl = ("win32", "etcdpy.ctl.main", f"--endpoints={server.endpoint}")
+    ctl = ("win32", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}")
     done = run(*ctl, "txn", input="\r\nput grün €\r\nget grün\r\n\r\n\r\n".encode())
     assert done.stdout == "SUCCESS\n\nOK\n\ngrün\n€\n".encode()
     reader, writer = os.pipe()
@@ -84,7 +86,7 @@ def test_memory_is_locked_only_on_linux(tmp_path):
     assert b"works only on Linux" in run("darwin", "etcdpy", "--memory-mlock", directory=tmp_path).stderr
 
 
-@pytest.mark.parametrize("module", ["etcdpy", "etcdpy.utl.main"])
+@pytest.mark.parametrize("module", ["etcdpy", "etcdpy.commands.utl.main"])
 def test_program_that_needs_unix_says_so_in_one_line(module):
     done = run("win32", module)
     (line,) = done.stderr.decode().splitlines()

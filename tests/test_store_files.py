@@ -3,8 +3,8 @@
 import pytest
 
 from benchmarks import store_files
-from etcdpy.backend import Backend, Bucket
-from etcdpy.mvcc import Store
+from etcdpy.state.mvcc import Store
+from etcdpy.storage.backend import Backend, Bucket
 
 
 @pytest.mark.parametrize("digits", [3, 8], ids=["two lengths of keys", "one length"])

@@ -23,7 +23,7 @@ FUNCTION_LINES_MAX, FILE_LINES_MAX = 70, 800
 FOLDERS = ("etcdpy", "protos", "tests", "benchmarks", "examples")
 GENERATED = re.compile(r"_pb2\.pyi?$")
 UNNUMBERED = re.compile(r"\b(TODO|FIXME|XXX)\b(?!\(\d+\))")
-SYNC_MODULE, SYNCS = Path("etcdpy/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
+SYNC_MODULE, SYNCS = Path("etcdpy/foundation/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
 BROAD = {"Exception", "BaseException"}
 # `sleep(0)` is no polling: it steps through the iterations of the event loop.
 SLEEP = re.compile(r"(time|await asyncio)\.sleep\((?!0\)).*\)")

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 RECORD = Path(__file__).parent.parent / "results" / "instructions.json"
 GROWTH_MAX = 0.03
 DESCRIBE_BUILD = """
-import platform, etcdpy.http2.engine as engine
+import platform, etcdpy.net.http2.engine as engine
 form = "pure" if engine.__file__.endswith(".py") else "compiled"
 print(form, platform.machine(), "Python", platform.python_version(), platform.python_compiler())
 """

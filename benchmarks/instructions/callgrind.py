@@ -28,7 +28,7 @@ time.perf_counter = float
 def with_small_map(opener):
     return lambda *arguments, **options: opener(*arguments, **options | dict(map_size=1 << 30))
 lmdb.open, lmdb.Environment = with_small_map(lmdb.open), with_small_map(lmdb.Environment)
-from etcdpy.rpc.port import listeners
+from etcdpy.api.rpc.port import listeners
 wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_later=lambda *_: "timer"))
 listeners.TimerWheel = lambda loop: wheel
 from etcdpy.server.background.lease_expiry import LeaseExpiry
@@ -42,7 +42,7 @@ def maybe_flush(tasks, now, own_rule=BackgroundTasks._maybe_flush):
         maybe_flush.done = due
         state.backend.flush()
 BackgroundTasks._maybe_flush, maybe_flush.done = maybe_flush, 0
-from etcdpy.cli import main
+from etcdpy.commands.cli import main
 sys.exit(main())
 """
 

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import hpack
 
-from etcdpy.http2 import PREFACE, frames
-from etcdpy.http2.hpack import Encoder
+from etcdpy.net.http2 import PREFACE, frames
+from etcdpy.net.http2.hpack import Encoder
 
 if TYPE_CHECKING:
     import ssl

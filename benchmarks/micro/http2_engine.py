@@ -9,9 +9,9 @@ The results are the best of several runs, with one call per read and with fifty 
 import sys
 import time
 
-from etcdpy.http2 import PREFACE, Engine, Limits, RequestHeaders, prepare_headers
-from etcdpy.http2.frames import encode_frame, encode_window_update
-from etcdpy.http2.hpack import Encoder
+from etcdpy.net.http2 import PREFACE, Engine, Limits, RequestHeaders, prepare_headers
+from etcdpy.net.http2.frames import encode_frame, encode_window_update
+from etcdpy.net.http2.hpack import Encoder
 
 REQUEST = [
     (":method", "POST"),

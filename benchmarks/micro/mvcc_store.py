@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from etcdpy.backend import Backend
-from etcdpy.mvcc import Store
+from etcdpy.state.mvcc import Store
+from etcdpy.storage.backend import Backend
 
 LIST_KEYS = 10_000
 

@@ -11,13 +11,13 @@ import json
 import time
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.api.rpc.grpc.call import Call
+from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.call import Call
-from etcdpy.rpc.services import Health, make_router
 from tests.rpc.fakes import FakeMember
 
 if TYPE_CHECKING:
-    from etcdpy.rpc.grpc.router import Router
+    from etcdpy.api.rpc.grpc.router import Router
 
 REPEATS = 5
 SECONDS_PER_REPEAT = 0.2

@@ -14,16 +14,16 @@ import json
 import time
 from typing import TYPE_CHECKING
 
-from etcdpy.mvcc import Event, EventType
-from etcdpy.mvcc.compaction import ReadHold
-from etcdpy.mvcc.watch import Watcher, WatchHub
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import ResponseHeader, WatchResponse
+from etcdpy.state.mvcc import Event, EventType
+from etcdpy.state.mvcc.compaction import ReadHold
+from etcdpy.state.mvcc.watch import Watcher, WatchHub
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch_events import EncodedEvents
 
 VALUE_BYTES = 256
 

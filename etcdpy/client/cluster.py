@@ -16,7 +16,7 @@ from etcdpy.client.base import Calls
 from etcdpy.client.errors import DataLoss, EtcdError
 from etcdpy.client.results import Header, header_from
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
-from etcdpy.fsync import sync_file, sync_name
+from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

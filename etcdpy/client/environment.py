@@ -14,8 +14,8 @@ from etcdpy.client.etcdctl_settings import (
     variable_value,
 )
 from etcdpy.client.settings import Endpoint, Settings
-from etcdpy.durations import parse_duration
-from etcdpy.text_input import BOM, parse_bool, split_list
+from etcdpy.foundation.durations import parse_duration
+from etcdpy.foundation.text_input import BOM, parse_bool, split_list
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

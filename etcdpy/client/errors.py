@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 import grpc
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.text_input import BOM, QUOTES, unwrap
+from etcdpy.foundation.text_input import BOM, QUOTES, unwrap
 
 if TYPE_CHECKING:
     from etcdpy.client.settings import Tls

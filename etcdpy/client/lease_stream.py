@@ -24,8 +24,8 @@ import grpc
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, ForkError, LeaseNotFound
 from etcdpy.client.persistent_stream import PersistentStream
+from etcdpy.foundation.systems import BOOT_CLOCK
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.systems import BOOT_CLOCK
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,7 +14,7 @@ from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.lease_stream import LateWrites
 from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease

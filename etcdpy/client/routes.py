@@ -24,13 +24,13 @@ import grpc.aio
 from etcdpy.client import forks
 from etcdpy.client.errors import NotSent, error_from_rpc
 from etcdpy.client.settings import Tls
-from etcdpy.tls.settings import Setup, file_stamps
-from etcdpy.tls.watched_files import WatchedFiles
+from etcdpy.net.tls.settings import Setup, file_stamps
+from etcdpy.net.tls.watched_files import WatchedFiles
 
 if TYPE_CHECKING:
     from etcdpy.client.settings import Endpoint, Option, Settings
-    from etcdpy.tls.contexts import Observer
-    from etcdpy.tls.tunnel import Tunnel
+    from etcdpy.net.tls.contexts import Observer
+    from etcdpy.net.tls.tunnel import Tunnel
 
     # The target, options and credentials of a channel.
     Route = tuple[str, list[Option], grpc.ChannelCredentials | None]
@@ -72,7 +72,7 @@ class Routes:
         self._files = (self._tls.ca, self._tls.cert, self._tls.key)
         self._watched = None
         if isinstance(self._tls, WatchedTls):
-            from etcdpy.tls.files import READ_BYTES_MAX  # `cryptography` is slow to import
+            from etcdpy.net.tls.files import READ_BYTES_MAX  # `cryptography` is slow to import
 
             self._watched = WatchedFiles([Path(str(one)) for one in self._files if one], READ_BYTES_MAX)
         self._stamps = self._read_stamps()
@@ -169,7 +169,7 @@ class Routes:
 
     def open_tunnel(self, endpoint: Endpoint) -> bool:
         """Try a handshake under etcd's TLS rules. Return whether the endpoint now has a tunnel. Blocks."""
-        from etcdpy.tls.tunnel import Tunnel
+        from etcdpy.net.tls.tunnel import Tunnel
 
         tls = self._tls
         ca, cert, key = (None if one == b"" else one for one in self._files)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import health_pb2 as health
 from etcdpy.proto import lock_pb2 as lock

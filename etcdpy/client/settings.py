@@ -12,8 +12,8 @@ import grpc
 
 from etcdpy.client.arguments import checked_interval, checked_timeout
 from etcdpy.client.errors import NotSent
-from etcdpy.redaction import hide_in_setting
-from etcdpy.text_input import split_list, unwrap
+from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.foundation.text_input import split_list, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -68,7 +68,7 @@ class Tls:
 
     def load(self) -> Tls:
         """Return a copy with the files read into PEM bytes. Raises the same errors as `credentials`."""
-        from etcdpy.tls.files import read_as_pem  # `cryptography` is slow to import
+        from etcdpy.net.tls.files import read_as_pem  # `cryptography` is slow to import
 
         given = (self.ca if self.verify else None, self.cert, self.key)
         ca, cert, key = read_as_pem(*(None if one == b"" else one for one in given))
@@ -280,8 +280,8 @@ def _split_scheme(text: str) -> tuple[str, str]:
 
 def _certificate_name(certificate: str) -> str:
     """Return a host name or address for which this certificate is valid."""
-    from etcdpy.tls.certificates import BadCertificate
-    from etcdpy.tls.identity import alternative_names, common_name
+    from etcdpy.net.tls.certificates import BadCertificate
+    from etcdpy.net.tls.identity import alternative_names, common_name
 
     shown = ssl.PEM_cert_to_DER_cert(certificate)
     try:

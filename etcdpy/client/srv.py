@@ -6,7 +6,7 @@ import grpc
 
 from etcdpy.client.errors import Unavailable
 from etcdpy.client.sync_async import run_sync
-from etcdpy.srv_records import BlockingResolver, LookupFailed, find_client_endpoints
+from etcdpy.net.srv_records import BlockingResolver, LookupFailed, find_client_endpoints
 
 
 def srv_endpoints(

@@ -1,5 +1,5 @@
 """Deprecated: the contents of this module are in `etcdpy.client.results`."""
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 
 add_aliases(__name__)

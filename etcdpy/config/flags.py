@@ -16,7 +16,6 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from etcdpy.cluster.urls import Url
 from etcdpy.config.value_types import (
     BOOL,
     DURATION,
@@ -37,6 +36,7 @@ from etcdpy.config.value_types import (
     choice,
     path,
 )
+from etcdpy.state.cluster.urls import Url
 
 if TYPE_CHECKING:
     from etcdpy.config.value_types import ValueType

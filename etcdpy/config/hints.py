@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS
-from etcdpy.durations import NANOSECONDS, parse_duration
+from etcdpy.foundation.durations import NANOSECONDS, parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

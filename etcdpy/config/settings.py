@@ -12,8 +12,6 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from etcdpy.auth import BadTokenOptions, make_tokens
-from etcdpy.cluster.urls import Url, parse_initial_cluster
 from etcdpy.config.feature_gates import enabled_features
 from etcdpy.config.flags import (
     DATA_DIR_DEFAULT,
@@ -34,14 +32,16 @@ from etcdpy.config.flags import (
     UnsafeFlags,
 )
 from etcdpy.config.value_types import ConfigError
-from etcdpy.deprecated import add_aliases
-from etcdpy.durations import parse_duration
+from etcdpy.foundation.deprecated import add_aliases
+from etcdpy.foundation.durations import parse_duration
+from etcdpy.state.auth import BadTokenOptions, make_tokens
+from etcdpy.state.cluster.urls import Url, parse_initial_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-    from etcdpy.auth import Tokens
+    from etcdpy.state.auth import Tokens
 
 # Defaults that are used when a setting is zero or an empty string.
 DEFAULTS_FOR_ZERO: Mapping[str, float | str] = {

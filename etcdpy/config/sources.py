@@ -22,13 +22,13 @@ from etcdpy.config.flags import (
 from etcdpy.config.hints import closest, text_hint
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
-from etcdpy.redaction import hide_in_arguments, hide_in_setting, looks_secret
-from etcdpy.text_input import BOM, unwrap
+from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
+from etcdpy.foundation.text_input import BOM, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from etcdpy.cluster.urls import Url
+    from etcdpy.state.cluster.urls import Url
 
 CONFIG_FILE, CHECK_CONFIG, VERSION = "config-file", "check-config", "version"
 COMMAND_FLAGS = (CONFIG_FILE, CHECK_CONFIG, VERSION)

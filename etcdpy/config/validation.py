@@ -9,18 +9,18 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from etcdpy.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
-from etcdpy.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 from etcdpy.config.flags import NAME_DEFAULT
 from etcdpy.config.unsupported import check_supported, ineffective_gates
 from etcdpy.config.value_types import ConfigError
-from etcdpy.durations import duration_text
+from etcdpy.foundation.durations import duration_text
+from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
+from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.cluster.urls import Url
     from etcdpy.config.settings import Config
+    from etcdpy.state.cluster.urls import Url
 
 ELECTION_TIMEOUT_MAX_MS = 50_000
 BACKUP_INTERVAL_MIN_S = 0.1

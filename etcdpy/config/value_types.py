@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from etcdpy import durations
-from etcdpy.cluster.urls import BadUrl, Url, parse_urls
-from etcdpy.durations import DURATION_MAX_NS, NANOSECONDS, duration_text
+from etcdpy.foundation import durations
+from etcdpy.foundation.durations import DURATION_MAX_NS, NANOSECONDS, duration_text
+from etcdpy.state.cluster.urls import BadUrl, Url, parse_urls
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import yaml
 
 from etcdpy.config.value_types import ConfigError
-from etcdpy.text_input import decode_text
+from etcdpy.foundation.text_input import decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

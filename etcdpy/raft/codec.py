@@ -18,7 +18,7 @@ from google.protobuf.message import Message as PbMessage
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from etcdpy.proto import raft_pb2
-from etcdpy.wire.protobuf import encode_field, encode_varint
+from etcdpy.proto.wire.protobuf import encode_field, encode_varint
 
 from .errors import MalformedMessage
 from .fast_decoding import ENTRY_TYPES, MESSAGE_TYPES, fast_decode_entry, fast_decode_message

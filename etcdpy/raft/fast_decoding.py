@@ -7,7 +7,7 @@ Both paths must give the same results; `tests/raft/test_raft_codec.py` compares 
 
 from typing import Final
 
-from etcdpy.wire.protobuf import decode_varint
+from etcdpy.proto.wire.protobuf import decode_varint
 
 from .messages import Entry, EntryType, Message, MessageType
 

@@ -9,16 +9,16 @@ from __future__ import annotations
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from etcdpy.backend import Bucket
-from etcdpy.metrics import labels
+from etcdpy.foundation.metrics import labels
 from etcdpy.server.report.metric_names import family
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator
 
-    from etcdpy.backend import Backend
     from etcdpy.config.settings import Config
-    from etcdpy.metrics import Family
+    from etcdpy.foundation.metrics import Family
+    from etcdpy.storage.backend import Backend
 
 PLACE_KEY: Final = b"backup_place"  # see `backup.archiver.notes`
 ORIGIN_KEY: Final = b"backup_origin"

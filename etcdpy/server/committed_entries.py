@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.cluster.member import MalformedMember
-from etcdpy.cluster.membership import MembershipError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChangeType
 from etcdpy.server.apply.alarms import NOSPACE
@@ -24,14 +22,16 @@ from etcdpy.server.errors import NoSpace, PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.proposals import Result
 from etcdpy.server.report import member_log
 from etcdpy.server.scheduler import SLICE_S
+from etcdpy.state.cluster.member import MalformedMember
+from etcdpy.state.cluster.membership import MembershipError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.backend import BackendError
     from etcdpy.raft.messages import Entry
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import PendingProposals
+    from etcdpy.storage.backend import BackendError
 
 # How long a member keeps running after applying its own removal. This lets it respond to the client that
 # removed it, and lets its peers learn that the removal is committed.

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.cluster.version import BadVersion, Version
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.membership_pb2 import DowngradeInfoSetRequest
 from etcdpy.server.errors import (
@@ -20,6 +19,7 @@ from etcdpy.server.errors import (
     WrongDowngradeVersionFormat,
 )
 from etcdpy.server.proposals import Result
+from etcdpy.state.cluster.version import BadVersion, Version
 
 if TYPE_CHECKING:
     from etcdpy.server.member import Member

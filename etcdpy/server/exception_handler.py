@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
     from typing import TextIO
 
-    from etcdpy.logs.logger import Logger
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.server.member import Member
 
 # Emergency memory, released when an allocation fails so that the connection can be closed and a last log line

@@ -1,4 +1,4 @@
-"""The extension point for adding replicated data to a member. Only the v2 API (`etcdpy.v2`) uses it.
+"""The extension point for adding replicated data to a member. Only the v2 API (`etcdpy.api.v2`) uses it.
 
 The data is stored in the member's backend, modified by log entries, and sent to other members in Raft
 snapshots. `Runtime` receives the extension class; nothing else in `server` depends on what it stores.
@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.cluster.v2_format import dump_store
 from etcdpy.server.errors import NotSupported
 from etcdpy.server.proposals import Result
+from etcdpy.state.cluster.v2_format import dump_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.cluster.membership import BucketWriter, Membership
     from etcdpy.proto.etcdserver_pb2 import Request
+    from etcdpy.state.cluster.membership import BucketWriter, Membership
 
 
 class CorruptExtension(Exception):

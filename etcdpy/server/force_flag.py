@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy import wal
+from etcdpy.storage import wal
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.logs.logger import Logger
 
 # Marker file in the WAL directory: the previous startup used the flag.
 FORCED_NAME = "forced"

@@ -16,14 +16,14 @@ import hashlib
 import zlib
 from typing import TYPE_CHECKING
 
-from etcdpy import wal
 from etcdpy.raft.messages import EntryType
+from etcdpy.storage import wal
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
     from pathlib import Path
 
-    from etcdpy.logs.logger import Logger
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.raft.messages import Entry
 
 HISTORY_NAME = "history"

@@ -10,15 +10,15 @@ from collections import deque
 from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.auth import AuthError
 from etcdpy.server.errors import ServerError
+from etcdpy.state.auth import AuthError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from etcdpy.lease import Lease
     from etcdpy.server.apply.steps import Steps
     from etcdpy.server.scheduler import Scheduler
+    from etcdpy.state.lease import Lease
 
     Listed = Callable[[Exception | None], None]
 

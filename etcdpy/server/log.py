@@ -1,5 +1,5 @@
-"""Deprecated: the contents of this module are in `etcdpy.logs.logger`."""
+"""Deprecated: the contents of this module are in `etcdpy.config.logs.logger`."""
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 
 add_aliases(__name__)

@@ -16,11 +16,11 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from etcdpy.auth import AuthError, AuthFailed, passwords
+from etcdpy.foundation.text_input import BOM
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.server.caller_queue import CallerQueue
 from etcdpy.server.proposals import Result
-from etcdpy.text_input import BOM
+from etcdpy.state.auth import AuthError, AuthFailed, passwords
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
-from etcdpy.auth import NO_USER, AuthInfo
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login, repeat_login
@@ -41,14 +40,15 @@ from etcdpy.server.proposals import PendingProposal, PendingProposals, Result
 from etcdpy.server.quorum_contact import QuorumContact
 from etcdpy.server.report import member_log
 from etcdpy.server.report.counters import MemberMetrics
+from etcdpy.state.auth import NO_USER, AuthInfo
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from google.protobuf.message import Message
 
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.logs.logger import Logger
     from etcdpy.raft.messages import ConfChange, Ready, Snapshot, SoftState
     from etcdpy.raft.messages import Message as RaftMessage
     from etcdpy.raft.raw_node import RawNode

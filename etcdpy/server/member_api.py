@@ -9,9 +9,6 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.auth import NO_USER, AuthError
-from etcdpy.cluster.version import Version, is_too_old
-from etcdpy.lease import LeaseError, LeaseNotFound
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
@@ -25,13 +22,13 @@ from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.proposals import Result
 from etcdpy.server.renewal_batches import MUST_WAIT
 from etcdpy.server.report.status import StatusReport
+from etcdpy.state.auth import NO_USER, AuthError
+from etcdpy.state.cluster.version import Version, is_too_old
+from etcdpy.state.lease import LeaseError, LeaseNotFound
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.auth import AuthInfo
-    from etcdpy.backend import BackendError
-    from etcdpy.mvcc import HashKV
     from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.hashing import Hashing
@@ -43,6 +40,9 @@ if TYPE_CHECKING:
     from etcdpy.server.snapshots import SnapshotReader, SnapshotSender
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.state import State
+    from etcdpy.state.auth import AuthInfo
+    from etcdpy.state.mvcc import HashKV
+    from etcdpy.storage.backend import BackendError
 
     MemberChange = (
         pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest

@@ -9,12 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.cluster.bootstrap import new_member
-from etcdpy.cluster.member import ChangeContext, encode_context
-from etcdpy.cluster.member import Member as ClusterMember
-from etcdpy.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
-from etcdpy.cluster.urls import BadUrl, parse_urls
-from etcdpy.logs.logger import error_text
+from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.errors import (
@@ -28,6 +23,11 @@ from etcdpy.server.errors import (
     Unhealthy,
 )
 from etcdpy.server.proposals import Result
+from etcdpy.state.cluster.bootstrap import new_member
+from etcdpy.state.cluster.member import ChangeContext, encode_context
+from etcdpy.state.cluster.member import Member as ClusterMember
+from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
+from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
     from collections.abc import Callable

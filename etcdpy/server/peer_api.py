@@ -12,12 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.auth import NO_USER, AuthError
-from etcdpy.cluster.founding import FoundingReport, Stage
-from etcdpy.cluster.membership import MemberNotFound, MemberNotLearner
-from etcdpy.lease import LeaseNotFound
-from etcdpy.logs.logger import error_text
-from etcdpy.mvcc import Compacted, FutureRevision
+from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.raft.errors import LogDiverged
@@ -26,16 +21,21 @@ from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.membership_changes import NOT_READY
 from etcdpy.server.report.status import versions_json
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
+from etcdpy.state.auth import NO_USER, AuthError
+from etcdpy.state.cluster.founding import FoundingReport, Stage
+from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
+from etcdpy.state.lease import LeaseNotFound
+from etcdpy.state.mvcc import Compacted, FutureRevision
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.mvcc import HashKV
     from etcdpy.raft.messages import Message as RaftMessage
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.member import Member
     from etcdpy.server.member_api import MemberApi
     from etcdpy.server.proposals import Response, Result
+    from etcdpy.state.mvcc import HashKV
 
     Respond = Callable[[int, bytes], None]
 

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
-from etcdpy import wal
-from etcdpy.backend.volume import volume_of
-from etcdpy.lease.lessor import CHECKPOINT_INTERVAL_S
+from etcdpy.foundation.systems import BOOT_CLOCK
 from etcdpy.raft.config import MIB
 from etcdpy.server.extension import Extension
-from etcdpy.systems import BOOT_CLOCK
+from etcdpy.state.lease.lessor import CHECKPOINT_INTERVAL_S
+from etcdpy.storage import wal
+from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
     import asyncio
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
     from pathlib import Path
 
-    from etcdpy.auth import Tokens
-    from etcdpy.backend.volume import Volume
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.startup.databases import Databases
+    from etcdpy.state.auth import Tokens
+    from etcdpy.storage.backend.volume import Volume
 
 T = TypeVar("T")
 

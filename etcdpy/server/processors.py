@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from etcdpy.memory import read_cgroup_files
+from etcdpy.foundation.memory import read_cgroup_files
 
 # The CPU quota and its period in microseconds: one file in cgroup v2, two files in cgroup v1.
 _QUOTA_FILES = ("cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us")

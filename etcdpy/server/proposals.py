@@ -11,7 +11,7 @@ from typing import Protocol
 
 from mypy_extensions import mypyc_attr
 
-from etcdpy.wire.protobuf import CONTINUED_PAIRS, encode_varint
+from etcdpy.proto.wire.protobuf import CONTINUED_PAIRS, encode_varint
 
 
 class Response(Protocol):

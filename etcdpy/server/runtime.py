@@ -9,11 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.auth import AuthError
-from etcdpy.backend import BackendError, explained
-from etcdpy.cluster.membership import CorruptMembership
-from etcdpy.durations import duration_text
-from etcdpy.mvcc import MvccError
+from etcdpy.foundation.durations import duration_text
 from etcdpy.server.background.cluster_version import PeerVersions
 from etcdpy.server.background.corruption_check import CorruptionMonitor, PeerHashes
 from etcdpy.server.background.hashing import Hashing
@@ -30,19 +26,23 @@ from etcdpy.server.snapshots import SnapshotSender
 from etcdpy.server.space.reports import PeerSpace
 from etcdpy.server.space.space import Space
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
+from etcdpy.state.auth import AuthError
+from etcdpy.state.cluster.membership import CorruptMembership
+from etcdpy.state.mvcc import MvccError
+from etcdpy.storage.backend import BackendError, explained
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.cluster.bootstrap import Cluster
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.logs.logger import Logger
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.disk.log_writer import Disk
     from etcdpy.server.membership_changes import Connections
     from etcdpy.server.platform import Platform
     from etcdpy.server.raft_loop import Transport
     from etcdpy.server.state import State
+    from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000
 # Work that blocks the event loop for longer than this is logged.

@@ -6,17 +6,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from etcdpy.auth import AuthStore
-    from etcdpy.backend import Backend
-    from etcdpy.cluster.membership import Membership
-    from etcdpy.lease import Lessor
-    from etcdpy.mvcc import Store
-    from etcdpy.mvcc.watch import WatchHub
     from etcdpy.server.apply.alarms import Alarms
     from etcdpy.server.apply.applier import Applier
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
     from etcdpy.server.extension import Extension
+    from etcdpy.state.auth import AuthStore
+    from etcdpy.state.cluster.membership import Membership
+    from etcdpy.state.lease import Lessor
+    from etcdpy.state.mvcc import Store
+    from etcdpy.state.mvcc.watch import WatchHub
+    from etcdpy.storage.backend import Backend
 
 
 @dataclass(slots=True)

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.testing.ports import free_ports
 
 if TYPE_CHECKING:

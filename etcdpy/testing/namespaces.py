@@ -18,7 +18,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.testing.firewall import Firewall, NetworkHost
 
 if TYPE_CHECKING:

@@ -28,8 +28,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import etcdpy
-from etcdpy.deprecated import add_aliases
-from etcdpy.logs.line_queue import flush_all
+from etcdpy.config.logs.line_queue import flush_all
+from etcdpy.foundation.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -38,12 +38,12 @@ STOP_SECONDS_MAX: Final = 10.0
 WAIT_SECONDS_MAX: Final = 0.05
 _PR_SET_PDEATHSIG: Final = 1
 _EXIT_UNCAUGHT: Final = 1
-# The helper's source code. It injects `cli.main`, because this package must not import `etcdpy.cli`.
+# The helper's source code. It injects `cli.main`, because this package must not import `etcdpy.commands.cli`.
 _BOOT: Final = """
 import gc, sys
 gc.disable()  # until a member begins to run
 sys.path.append(sys.argv[1])
-from etcdpy import cli
+from etcdpy.commands import cli
 from etcdpy.testing.starter import Helper
 Helper(cli.main).run()
 """

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.wire.protobuf import encode_varint
+from etcdpy.proto.wire.protobuf import encode_varint
 from tests.attacks.harness import run
 from tests.http2 import wire
 from tests.rpc.grpc_wire import MemoryClient, pack_message

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.http1.limits import HttpLimits
+from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.server.descriptors import FORWARDING_CONNECTIONS_MAX, PEER_CONNECTIONS_MIN
 from tests.attacks.harness import run
 from tests.rpc.listening import Peer

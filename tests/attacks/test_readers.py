@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.services.paged_reads import RESPONSE_BYTES_MAX
 from tests.attacks.harness import run
 from tests.support.client import Client
 from tests.support.groups import sized

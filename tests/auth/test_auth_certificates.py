@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 import grpc
 
 from etcdpy import embed
-from etcdpy.cluster.urls import Url
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.cluster.urls import Url
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import run
 from tests.support.pki import Authority

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.auth import AuthStore, SimpleTokens
+from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED
+from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.errors import CALLER_CANCELED
-from etcdpy.rpc.services import Health, make_router
+from etcdpy.state.auth import AuthStore, SimpleTokens
 from tests.rpc.fakes import FakeMember, RecordingCall
 from tests.rpc.grpc_wire import MemoryClient, pack_message
 

@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
-from etcdpy.auth import AuthFailed, AuthInfo, AuthStore, InvalidAuthToken, SimpleTokens
-from etcdpy.auth.jwt_tokens import JwtTokens, Keys
-from etcdpy.backend import Backend
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.logins import Logins
 from etcdpy.server.proposals import Result
+from etcdpy.state.auth import AuthFailed, AuthInfo, AuthStore, InvalidAuthToken, SimpleTokens
+from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
+from etcdpy.storage.backend import Backend
 from tests.support.worker import ImmediateWorker
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.auth.tokens import Tokens
+    from etcdpy.state.auth.tokens import Tokens
 
 ENTRY = 42
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import bcrypt
 import pytest
 
-from etcdpy.auth import NoPasswordUser, PasswordTooLong, passwords
+from etcdpy.state.auth import NoPasswordUser, PasswordTooLong, passwords
 
 
 @pytest.mark.parametrize("password", ["", "p", "p\0q", "ключ", "x" * 72])

@@ -6,8 +6,8 @@ import string
 
 import pytest
 
-from etcdpy.auth.permission_order import sort_permissions
 from etcdpy.proto.auth_pb2 import Permission
+from etcdpy.state.auth.permission_order import sort_permissions
 
 GRANT_NAMES = string.digits + string.ascii_uppercase + string.ascii_lowercase
 # The keys of the grants, and the names of the grants in the order of Go 1.26.

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdpy.auth.ranges import KeyRanges, is_valid_range
+from etcdpy.state.auth.ranges import KeyRanges, is_valid_range
 
 KEYS = st.lists(st.integers(0, 2), min_size=1, max_size=3).map(bytes)
 RANGES = st.tuples(KEYS, st.one_of(st.just(b""), st.just(b"\0"), KEYS))

@@ -4,14 +4,14 @@ import random
 
 import pytest
 
-from etcdpy.auth import AuthInfo, AuthOldRevision, PermissionDenied, SimpleTokens
-from etcdpy.auth.ranges import KeyRanges
-from etcdpy.auth.tokens import EXPIRED_TOKENS_MAX
-from etcdpy.backend import Backend
-from etcdpy.lease import Lessor
-from etcdpy.mvcc import Store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.permissions import LEASE_PAGE_KEYS, PermissionChecks
+from etcdpy.state.auth import AuthInfo, AuthOldRevision, PermissionDenied, SimpleTokens
+from etcdpy.state.auth.ranges import KeyRanges
+from etcdpy.state.auth.tokens import EXPIRED_TOKENS_MAX
+from etcdpy.state.lease import Lessor
+from etcdpy.state.mvcc import Store
+from etcdpy.storage.backend import Backend
 from tests.auth.test_auth_store import add_user, enable, grant, open_store
 
 LEASE = 7

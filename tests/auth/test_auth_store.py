@@ -6,7 +6,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.auth import (
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
+from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
+from etcdpy.server.apply.requests import decode_entry
+from etcdpy.state.auth import (
     AuthError,
     AuthFailed,
     AuthInfo,
@@ -30,11 +34,7 @@ from etcdpy.auth import (
     UserEmpty,
     UserNotFound,
 )
-from etcdpy.backend import Backend, Bucket
-from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
-from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
-from etcdpy.server.apply.requests import decode_entry
+from etcdpy.storage.backend import Backend, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

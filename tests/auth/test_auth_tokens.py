@@ -12,7 +12,8 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from etcdpy.auth import (
+from etcdpy.config.value_types import parse_duration
+from etcdpy.state.auth import (
     AuthFailed,
     AuthInfo,
     BadTokenOptions,
@@ -21,14 +22,13 @@ from etcdpy.auth import (
     VerifyOnlyKey,
     make_tokens,
 )
-from etcdpy.auth.jwt_tokens import METHODS
-from etcdpy.config.value_types import parse_duration
+from etcdpy.state.auth.jwt_tokens import METHODS
 from tests.support.pki import Authority
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.auth import Tokens
+    from etcdpy.state.auth import Tokens
 
 
 class Clock:

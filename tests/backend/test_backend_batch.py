@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.batch import BLOCK_KEYS_MAX, UNSHELVED_KEYS_MAX, Overlay
-from etcdpy.backend.shelves import MISSING
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.batch import BLOCK_KEYS_MAX, UNSHELVED_KEYS_MAX, Overlay
+from etcdpy.storage.backend.shelves import MISSING
 from tests.support.waiting import eventually
 
 

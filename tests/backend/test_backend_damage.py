@@ -7,8 +7,8 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from etcdpy.backend import Backend, BackendCorrupt, Bucket
-from etcdpy.backend.file_check import check_file
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.storage.backend.file_check import check_file
 
 PAGE_BYTES = 4096
 KEYS = 2000

@@ -8,10 +8,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from etcdpy.backend import Backend, BackendError, BackendFull, Bucket
-from etcdpy.backend.committer import write_batch
-from etcdpy.backend.long_keys import CHUNK
-from etcdpy.backend.volume import Volume
+from etcdpy.storage.backend import Backend, BackendError, BackendFull, Bucket
+from etcdpy.storage.backend.committer import write_batch
+from etcdpy.storage.backend.long_keys import CHUNK
+from etcdpy.storage.backend.volume import Volume
 
 ROWS = 5000
 
@@ -215,7 +215,7 @@ def memory() -> Iterator[Path]:
 def test_writes_during_a_defragmentation_are_in_the_copy(
     memory: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("etcdpy.backend.defragment.STEP_ROWS", 2)
+    monkeypatch.setattr("etcdpy.storage.backend.defragment.STEP_ROWS", 2)
     race = Race(memory, seed)
     for number in range(240):
         race.act()
@@ -261,7 +261,7 @@ def test_a_defragmentation_fails_alone_when_room_is_short(
     backend = filled(tmp_path / "db")
     backend.keep_free(10 << 20)
     volumes = iter([Volume(1, 1 << 30, 1 << 29)] * checks_with_room + [Volume(1, 1 << 30, 10 << 20)])
-    monkeypatch.setattr("etcdpy.backend.defragment.volume_of", lambda directory: next(volumes))
+    monkeypatch.setattr("etcdpy.storage.backend.defragment.volume_of", lambda directory: next(volumes))
     answers: list[BackendError | None] = []
     backend.defragment(answers.append)
     assert isinstance(answers[0], BackendFull)
@@ -284,7 +284,7 @@ def test_a_flush_that_finds_the_disk_full_takes_the_room_of_the_copy(
 
     loop: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
     backend = filled(tmp_path / "db", loop.put)
-    monkeypatch.setattr("etcdpy.backend.backend.write_batch", write_without_copy)
+    monkeypatch.setattr("etcdpy.storage.backend.backend.write_batch", write_without_copy)
     answers: list[BackendError | None] = []
     backend.defragment(answers.append)
     backend.put(Bucket.LEASE, b"later", b"y")

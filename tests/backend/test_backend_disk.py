@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.backend import (
+from etcdpy.storage.backend import (
     Backend,
     BackendClosed,
     BackendCorrupt,
@@ -17,8 +17,8 @@ from etcdpy.backend import (
     BackendLocked,
     Bucket,
 )
-from etcdpy.backend.committer import Committer
-from etcdpy.backend.errors import VolumeFull
+from etcdpy.storage.backend.committer import Committer
+from etcdpy.storage.backend.errors import VolumeFull
 
 MAP_BYTES = 1 << 28
 
@@ -309,7 +309,7 @@ def test_a_batch_that_took_long_is_followed_by_a_longer_pause(
 ) -> None:
     backend = Backend.open(tmp_path / "db", batch_interval_s=0.1, batch_operations_max=3)
     times = iter([0.0, 0.05, 0.0, 0.001, 0.0, 0.001])
-    monkeypatch.setattr("etcdpy.backend.backend.perf_counter", lambda: next(times))
+    monkeypatch.setattr("etcdpy.storage.backend.backend.perf_counter", lambda: next(times))
     backend.put(Bucket.LEASE, b"a", b"1")
     assert backend.should_flush(100)
     backend.flush()
@@ -372,7 +372,7 @@ def test_a_flush_may_wait_for_room(threaded: Backend, loop: Loop, end: Callable[
     errors: list[BackendError | None] = []
     threaded.waits_for_room = True
     threaded.put(Bucket.LEASE, b"deleted", b"")
-    with patch("etcdpy.backend.backend.write_batch", side_effect=VolumeFull):
+    with patch("etcdpy.storage.backend.backend.write_batch", side_effect=VolumeFull):
         threaded.flush(errors.append)
         loop.run_one()
     assert not errors

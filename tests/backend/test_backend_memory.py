@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.batch import UNSHELVED_KEYS_MAX
-from etcdpy.backend.committer import TRANSACTION_KEYS
-from etcdpy.backend.errors import BackendFull
-from etcdpy.backend.reader import PIECE_BYTES_MAX
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.batch import UNSHELVED_KEYS_MAX
+from etcdpy.storage.backend.committer import TRANSACTION_KEYS
+from etcdpy.storage.backend.errors import BackendFull
+from etcdpy.storage.backend.reader import PIECE_BYTES_MAX
 
 
 @pytest.fixture

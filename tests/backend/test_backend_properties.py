@@ -7,8 +7,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.long_keys import CHUNK
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.long_keys import CHUNK
 from tests.support.groups import examples
 
 # Keys around the places where a long key is cut, full of the bytes that sort first and last.

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.residency import Residency
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.server.startup.databases import DatabaseFiles
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.residency import Residency
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.environment import open_environment
-from etcdpy.backend.tally import EMPTY_BYTES
-from etcdpy.mvcc.records import encode_revision
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.environment import open_environment
+from etcdpy.storage.backend.tally import EMPTY_BYTES
 
 
 def fill(backend: Backend, sizes: list[int], first: int = 0) -> None:

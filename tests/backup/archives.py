@@ -3,11 +3,11 @@
 Entry N gives revision N and is applied at second N.
 """
 
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.catalog import TimelineCatalog
-from etcdpy.backup.format import BaseState, Mark, Timeline
-from etcdpy.backup.memory_store import MemoryStore
-from etcdpy.backup.retention import Retention
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import TimelineCatalog
+from etcdpy.operations.backup.format import BaseState, Mark, Timeline
+from etcdpy.operations.backup.memory_store import MemoryStore
+from etcdpy.operations.backup.retention import Retention
 from etcdpy.raft.messages import Entry
 
 SECOND = 10**9

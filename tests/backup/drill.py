@@ -27,13 +27,13 @@ from dataclasses import dataclass
 
 import grpc
 
-from etcdpy.backend import Bucket
-from etcdpy.backup.applying import offline_state
+from etcdpy.commands.utl.database import open_lmdb
+from etcdpy.commands.utl.main import main
+from etcdpy.operations.backup.applying import offline_state
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.utl.database import open_lmdb
-from etcdpy.utl.main import main
+from etcdpy.storage.backend import Bucket
 from tests.support.client import Client
 from tests.support.waiting import eventually
 

@@ -8,17 +8,17 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import dataclass
 
-from etcdpy import bolt
-from etcdpy.backend import Bucket
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.format import BaseState, Mark, Timeline
-from etcdpy.backup.store import open_store
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.format import BaseState, Mark, Timeline
+from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import Entry, EntryType
-from etcdpy.utl.data_directory import resolve_layout
-from etcdpy.utl.stopped_member import read_member
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import Bucket
 from tests.support.client import Client
 from tests.support.server import Server
 from tests.support.v2_client import V2Client

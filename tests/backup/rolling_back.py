@@ -7,10 +7,10 @@ import signal
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import prefix
-from etcdpy.ctl.client import CommandClient
-from etcdpy.ctl.connection_log import write_causes
-from etcdpy.ctl.main import main
-from etcdpy.ctl.rollback import plan_watch, writer
+from etcdpy.commands.ctl.client import CommandClient
+from etcdpy.commands.ctl.connection_log import write_causes
+from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.rollback import plan_watch, writer
 from etcdpy.proto import rpc_pb2 as pb
 
 # A single etcd waits for an election timeout before it serves.

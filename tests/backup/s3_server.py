@@ -7,7 +7,7 @@ import tempfile
 
 import pytest
 
-from etcdpy.backup.store import check_conditional_creation, open_store
+from etcdpy.operations.backup.store import check_conditional_creation, open_store
 from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.support.groups import installed_program
 from tests.support.programs import conda_program

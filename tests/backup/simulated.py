@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.catalog import Catalog
-from etcdpy.metrics import exposition
+from etcdpy.foundation.metrics import exposition
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.simulation.backups import SimBackups
 from etcdpy.testing.simulation.simulator import Simulator

@@ -10,16 +10,22 @@ import tracemalloc
 import pyrage
 import pytest
 
-from etcdpy.backup import documents, names
-from etcdpy.backup.archive import PIECE_ENTRIES, Archive
-from etcdpy.backup.archiver.backlog import BATCH_BYTES, ENTRY_BYTES
-from etcdpy.backup.archiver.environment import Limits
-from etcdpy.backup.encryption import Identities, Recipients, generate_identity
-from etcdpy.backup.errors import DamagedError, NewerFormatError, SettingError, StoreError, WrongKeyError
-from etcdpy.backup.format import Anchor, Mark
-from etcdpy.backup.packing import zstd
-from etcdpy.backup.retention import prune
-from etcdpy.backup.store import open_store
+from etcdpy.operations.backup import documents, names
+from etcdpy.operations.backup.archive import PIECE_ENTRIES, Archive
+from etcdpy.operations.backup.archiver.backlog import BATCH_BYTES, ENTRY_BYTES
+from etcdpy.operations.backup.archiver.environment import Limits
+from etcdpy.operations.backup.encryption import Identities, Recipients, generate_identity
+from etcdpy.operations.backup.errors import (
+    DamagedError,
+    NewerFormatError,
+    SettingError,
+    StoreError,
+    WrongKeyError,
+)
+from etcdpy.operations.backup.format import Anchor, Mark
+from etcdpy.operations.backup.packing import zstd
+from etcdpy.operations.backup.retention import prune
+from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_internal_pb2, rpc_pb2
 from etcdpy.raft.messages import Entry, EntryType
 from tests.backup.archives import History, back_to

@@ -5,13 +5,13 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.backup.archiver.environment import Limits
-from etcdpy.backup.errors import NotRestorableError, StoreError
+from etcdpy.operations.backup.archiver.environment import Limits
+from etcdpy.operations.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
+from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
+from etcdpy.storage.wal.segment import list_segments
 from etcdpy.testing.simulation.machine import EPOCH_S, Process
-from etcdpy.wal.log import HELD_SEGMENTS_MAX
-from etcdpy.wal.segment import list_segments
 from tests.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
 

@@ -11,20 +11,21 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy import bolt, embed
-from etcdpy.backend.volume import Volume
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.archiver import bases, service
-from etcdpy.backup.archiver.backlog import Backlog
-from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.directory_store import DirectoryStore
-from etcdpy.backup.encryption import Identities, generate_identity
-from etcdpy.backup.store import open_store
-from etcdpy.cli import main
+from etcdpy import embed
+from etcdpy.commands.cli import main
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
 from etcdpy.config.value_types import ConfigError
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.archiver import bases, service
+from etcdpy.operations.backup.archiver.backlog import Backlog
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.directory_store import DirectoryStore
+from etcdpy.operations.backup.encryption import Identities, generate_identity
+from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage import bolt
+from etcdpy.storage.backend.volume import Volume
 from tests.backup.drill import put_through_elections
 from tests.support.client import Client
 from tests.support.forking import ForkingCluster
@@ -260,7 +261,9 @@ def test_three_members_write_one_timeline_and_take_over(tmp_path):
 
 
 def test_a_member_without_the_flag_does_not_import_the_package():
-    code = "import sys, etcdpy.cli, etcdpy.embed; sys.exit('etcdpy.backup' in sys.modules)"
+    code = (
+        "import sys, etcdpy.commands.cli, etcdpy.embed; sys.exit('etcdpy.operations.backup' in sys.modules)"
+    )
     subprocess.run([sys.executable, "-c", code], check=True)
 
 

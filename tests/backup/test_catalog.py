@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.backup import catalog as catalog_module
-from etcdpy.backup import names
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.catalog import Catalog, time_text
-from etcdpy.backup.documents import encode_document
-from etcdpy.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
-from etcdpy.backup.format import Gap, Mark
-from etcdpy.backup.memory_store import MemoryStore
-from etcdpy.backup.retention import Retention, prune
-from etcdpy.backup.store import open_store
+from etcdpy.operations.backup import catalog as catalog_module
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog, time_text
+from etcdpy.operations.backup.documents import encode_document
+from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
+from etcdpy.operations.backup.format import Gap, Mark
+from etcdpy.operations.backup.memory_store import MemoryStore
+from etcdpy.operations.backup.retention import Retention, prune
+from etcdpy.operations.backup.store import open_store
 from tests.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
 from tests.support.groups import sized
 

@@ -6,15 +6,15 @@ from collections import Counter
 
 import pytest
 
-from etcdpy.backup import names
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.archiver.checks import Checks
-from etcdpy.backup.archiver.environment import Limits
-from etcdpy.backup.archiver.survey import Survey, look
-from etcdpy.backup.archiver.timelines import LOST
-from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.errors import BackupError, StoreError
-from etcdpy.backup.format import Timeline
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.archiver.checks import Checks
+from etcdpy.operations.backup.archiver.environment import Limits
+from etcdpy.operations.backup.archiver.survey import Survey, look
+from etcdpy.operations.backup.archiver.timelines import LOST
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.errors import BackupError, StoreError
+from etcdpy.operations.backup.format import Timeline
 from etcdpy.testing.simulation.backups import restores
 from tests.backup.archives import History
 from tests.backup.simulated import ArchivedCluster
@@ -266,7 +266,7 @@ def test_members_wait_a_while_for_the_timeline_of_a_claim(monkeypatch, has_died)
         if operation == "create" and name.endswith("timeline.json"):
             cluster.set_down(True, first)
 
-    monkeypatch.setattr("etcdpy.backup.archiver.timelines.CLAIM_WAIT_S", 3.0)
+    monkeypatch.setattr("etcdpy.operations.backup.archiver.timelines.CLAIM_WAIT_S", 3.0)
     cluster = ArchivedCluster(3, backup_interval_s=INTERVAL_S).start()
     first, *others = cluster.machines
     cluster.set_down(True, *others)

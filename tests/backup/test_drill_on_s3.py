@@ -5,9 +5,9 @@ import time
 
 import pytest
 
-from etcdpy.backup.encryption import generate_identity
-from etcdpy.backup.store import open_store
 from etcdpy.client import prefix
+from etcdpy.operations.backup.encryption import generate_identity
+from etcdpy.operations.backup.store import open_store
 from tests.backup import drill
 from tests.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server
 from tests.support.programs import Kind, reference_program

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from etcdpy.backup.encryption import generate_identity
-from etcdpy.cli import main
 from etcdpy.client import Client
+from etcdpy.commands.cli import main
+from etcdpy.operations.backup.encryption import generate_identity
 from tests.backup import drill
 from tests.doctor.conftest import ctl  # noqa: F401 - a fixture
 from tests.doctor.stage import PATIENT

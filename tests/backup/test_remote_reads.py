@@ -8,9 +8,9 @@ from contextlib import closing
 
 import pytest
 
-from etcdpy.backup import retrying_store, threads
-from etcdpy.backup.errors import SettingError, StoreError, UnavailableError
-from etcdpy.backup.store import open_store
+from etcdpy.operations.backup import retrying_store, threads
+from etcdpy.operations.backup.errors import SettingError, StoreError, UnavailableError
+from etcdpy.operations.backup.store import open_store
 from etcdpy.testing.ports import free_ports
 from tests.backup.drill import backup_json, run_utl
 from tests.backup.s3_mock import serving
@@ -22,7 +22,7 @@ from tests.support.pki import Authority
 def quick_retries(tmp_path, monkeypatch):
     use_made_up_keys(monkeypatch)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("etcdpy.backup.object_store.RETRIES", {"max_retries": 0})
+    monkeypatch.setattr("etcdpy.operations.backup.object_store.RETRIES", {"max_retries": 0})
     monkeypatch.setattr(retrying_store, "PAUSE_S_MIN", 0.001)
     monkeypatch.setattr(retrying_store, "NOTICE_S", 3600.0)
 

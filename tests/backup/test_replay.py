@@ -7,24 +7,24 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backup import applying
-from etcdpy.backup.applying import Replayer, apply_entries, offline_state
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.bases import temporary_backend
-from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.errors import BackupError, SettingError
-from etcdpy.backup.moments import Moment, parse_time
-from etcdpy.backup.replay import replayed
-from etcdpy.backup.store import open_store
-from etcdpy.backup.workspace import PREFIX, SUFFIX, workspace
-from etcdpy.mvcc.hash import run_job
-from etcdpy.mvcc.records import encode_main
+from etcdpy.api.v2.extension import store_of
+from etcdpy.commands.utl.backup.outcome import contents_of
+from etcdpy.operations.backup import applying
+from etcdpy.operations.backup.applying import Replayer, apply_entries, offline_state
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.bases import temporary_backend
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.errors import BackupError, SettingError
+from etcdpy.operations.backup.moments import Moment, parse_time
+from etcdpy.operations.backup.replay import replayed
+from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.backup.workspace import PREFIX, SUFFIX, workspace
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import decode_entry, encode_request
-from etcdpy.utl.backup.outcome import contents_of
-from etcdpy.v2.extension import store_of
+from etcdpy.state.mvcc.hash import run_job
+from etcdpy.state.mvcc.records import encode_main
+from etcdpy.storage.backend import Backend, Bucket
 from tests.backup.recording import Content, record
 
 pytestmark = pytest.mark.lengthy

@@ -10,18 +10,18 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.backend import Bucket
-from etcdpy.backup import names
-from etcdpy.backup.applying import offline_state
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.catalog import time_text
-from etcdpy.backup.encryption import Recipients, generate_identity
-from etcdpy.backup.format import Gap, Timeline
-from etcdpy.backup.store import open_store
+from etcdpy.api.v2.extension import store_of
+from etcdpy.commands.utl.database import open_lmdb
+from etcdpy.commands.utl.main import main
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.applying import offline_state
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.encryption import Recipients, generate_identity
+from etcdpy.operations.backup.format import Gap, Timeline
+from etcdpy.operations.backup.store import open_store
 from etcdpy.raft.messages import Entry, EntryType
-from etcdpy.utl.database import open_lmdb
-from etcdpy.utl.main import main
-from etcdpy.v2.extension import store_of
+from etcdpy.storage.backend import Bucket
 from tests.backup.drill import backup_json, run_utl
 from tests.backup.recording import TIMELINE, Content
 from tests.backup.test_archive_files import with_checksum
@@ -96,7 +96,7 @@ def test_list_and_verify(url, points):
 
 
 def test_list_checks_sizes_also_in_a_long_log(url, points, monkeypatch):
-    monkeypatch.setattr("etcdpy.backup.catalog.CHECKED_LOCAL_MAX", 0)
+    monkeypatch.setattr("etcdpy.operations.backup.catalog.CHECKED_LOCAL_MAX", 0)
     base_files()[0].unlink()
     os.truncate(segment := segment_after(points["auth"]), segment.stat().st_size - 1)
     (timeline,) = backup_json("list", url)["timelines"]

@@ -6,10 +6,10 @@ import signal
 
 import pytest
 
-from etcdpy.backup.workspace import PREFIX
+from etcdpy.commands.utl.backup import export
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.operations.backup.workspace import PREFIX
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
-from etcdpy.utl.backup import export
-from etcdpy.utl.data_directory import resolve_layout
 from tests.support.groups import sized
 from tests.utl.conftest import Utl
 from tests.utl.test_utl_interruption import SCRIPT

@@ -17,14 +17,14 @@ from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
 from etcdpy.client.keys import prefix
 from etcdpy.client.settings import Settings
-from etcdpy.commandline.parser import parse
-from etcdpy.ctl import client as ctl_client
-from etcdpy.ctl import streams
-from etcdpy.ctl.main import ROOT
-from etcdpy.ctl.rollback import command, plan_watch, writer
-from etcdpy.ctl.rollback.history import History, Selection
-from etcdpy.ctl.rollback.limits import Limits
-from etcdpy.ctl.rollback.request import Target, continuing_command
+from etcdpy.commands.commandline.parser import parse
+from etcdpy.commands.ctl import client as ctl_client
+from etcdpy.commands.ctl import streams
+from etcdpy.commands.ctl.main import ROOT
+from etcdpy.commands.ctl.rollback import command, plan_watch, writer
+from etcdpy.commands.ctl.rollback.history import History, Selection
+from etcdpy.commands.ctl.rollback.limits import Limits
+from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.proto import rpc_pb2 as pb
 from tests.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.cluster
 OPERATIONS, REQUEST_BYTES = 5, 20_000
 LOW = (*QUICK, f"--max-txn-ops={OPERATIONS}", f"--max-request-bytes={REQUEST_BYTES}")
 OLDER = [pytest.param(one, marks=[pytest.mark.slow, pytest.mark.external]) for one in ("3.5.1", "3.5", "3.6")]
-PROGRAM = (sys.executable, "-m", "etcdpy.ctl.main")
+PROGRAM = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 TWELVE = {f"k{number:02}": "old" for number in range(12)}
 # The tests share a server. The name of `tmp_path` would be repeated for the cases of one test.
 PREFIXES = (f"/test{number}/" for number in itertools.count())

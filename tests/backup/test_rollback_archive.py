@@ -7,13 +7,13 @@ from datetime import UTC, datetime
 
 import pytest
 
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.directory_store import TEMPORARY_MARK
-from etcdpy.backup.encryption import generate_identity
-from etcdpy.backup.store import open_store
 from etcdpy.client import Client, rpcs
-from etcdpy.ctl.rollback import archive
+from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
+from etcdpy.operations.backup.encryption import generate_identity
+from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from tests.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.programs import reference_program

@@ -16,16 +16,16 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from etcdpy import fsync
-from etcdpy.backup import names
-from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.encryption import Identities, Recipients, generate_identity
-from etcdpy.backup.errors import MissingError, SettingError, StoreError
-from etcdpy.backup.location import parse_url
-from etcdpy.backup.memory_store import MemoryStore
-from etcdpy.backup.object_store import PART_BYTES
-from etcdpy.backup.retention import prune
-from etcdpy.backup.store import check_conditional_creation, open_store
+from etcdpy.foundation import fsync
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.encryption import Identities, Recipients, generate_identity
+from etcdpy.operations.backup.errors import MissingError, SettingError, StoreError
+from etcdpy.operations.backup.location import parse_url
+from etcdpy.operations.backup.memory_store import MemoryStore
+from etcdpy.operations.backup.object_store import PART_BYTES
+from etcdpy.operations.backup.retention import prune
+from etcdpy.operations.backup.store import check_conditional_creation, open_store
 from tests.backup.archives import History, back_to, ranges, read_moment
 from tests.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server, use_made_up_keys
 

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.bolt import BoltFile, Buckets, check_digest, read_status, write_file, write_snapshot
 from etcdpy.proto import kv_pb2, raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.wal import Log, SnapshotFiles, SnapshotRecord
+from etcdpy.storage.bolt import BoltFile, Buckets, check_digest, read_status, write_file, write_snapshot
+from etcdpy.storage.wal import Log, SnapshotFiles, SnapshotRecord
 from tests.support.client import Client
 from tests.support.programs import reference_program
 from tests.support.server import Server

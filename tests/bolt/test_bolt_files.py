@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.bolt import (
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.storage.bolt import (
     BoltFile,
     Buckets,
     CorruptFile,
@@ -25,8 +26,7 @@ from etcdpy.bolt import (
     write_file,
     write_snapshot,
 )
-from etcdpy.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
-from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.storage.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
 from tests.support.groups import examples
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy import cli
+from etcdpy.commands import cli
 from tests.support.pki import Authority
 from tests.support.server import Server
 
@@ -33,7 +33,7 @@ def check(monkeypatch, tmp_path, capfd):
         assert printed.out == (NOT_VALID if code else VALID)
         return code, printed.err.splitlines()
 
-    import etcdpy.config_check  # noqa: F401 - its imports need the real `socket`
+    import etcdpy.commands.config_check  # noqa: F401 - its imports need the real `socket`
 
     return run
 

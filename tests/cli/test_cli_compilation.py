@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 import etcdpy
-from etcdpy.compilation import is_compiled
+from etcdpy.foundation.compilation import is_compiled
 
 ROOT = Path(__file__).resolve().parents[2]
 COMPILED = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]["compiled"]
 LEVELS = {"debug", "info", "warn", "error", "fatal"}
-SHOW = "import etcdpy.compilation as f, etcdpy.rpc.grpc.http2_calls as g; print(f.is_compiled(), g.__file__)"
+SHOW = "import etcdpy.foundation.compilation as f, etcdpy.api.rpc.grpc.http2_calls as g; print(f.is_compiled(), g.__file__)"
 
 
 def compilation_in_new_process(pure: str) -> tuple[str, str]:

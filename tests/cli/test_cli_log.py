@@ -18,9 +18,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.config.logs.logger import Level, Logger, open_logger
+from etcdpy.config.logs.outputs import BadLogSetting, RotatedFile, Rotation
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Level, Logger, open_logger
-from etcdpy.logs.outputs import BadLogSetting, RotatedFile, Rotation
 from etcdpy.server.exception_handler import capture_python_logs
 from tests.support.groups import examples
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import cli
+from etcdpy.commands import cli
 from etcdpy.config.flags import FLAGS
 from etcdpy.proto.version import ETCD_VERSION
 from tests.support.programs import clean_environment, reference_program

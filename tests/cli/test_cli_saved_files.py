@@ -7,7 +7,7 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from etcdpy import cli
+from etcdpy.commands import cli
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import UsageError, load
 from etcdpy.config.validation import check

@@ -7,13 +7,14 @@ import sys
 
 import pytest
 
-from etcdpy import cli, process
-from etcdpy.cluster.urls import BadUrl, parse_urls
+from etcdpy.commands import cli
+from etcdpy.commands.ctl import main as ctl
+from etcdpy.config import process
+from etcdpy.config.logs.logger import open_logger
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import hide_secrets
-from etcdpy.ctl import main as ctl
-from etcdpy.logs.logger import open_logger
 from etcdpy.server.report.startup_settings import settings
+from etcdpy.state.cluster.urls import BadUrl, parse_urls
 from tests.rpc.listening import Peer, client_port, on_both_loops
 
 # Command lines, and how they are shown.

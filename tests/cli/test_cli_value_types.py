@@ -16,7 +16,7 @@ from etcdpy.config.value_types import (
     BadValue,
     WrongType,
 )
-from etcdpy.durations import duration_text
+from etcdpy.foundation.durations import duration_text
 from tests.support.groups import examples
 
 

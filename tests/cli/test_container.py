@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import container, embed
-from etcdpy.auth import AuthInfo
-from etcdpy.logs.logger import Logger
+from etcdpy import embed
+from etcdpy.commands import container
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.auth import AuthInfo
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import configurations, run
 from tests.support.programs import Kind
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
     from etcdpy.server.proposals import Result
 
-MODULE = (sys.executable, "-m", "etcdpy.container")
+MODULE = (sys.executable, "-m", "etcdpy.commands.container")
 
 
 @pytest.mark.parametrize(

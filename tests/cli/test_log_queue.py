@@ -12,11 +12,11 @@ import threading
 import grpc
 import pytest
 
-from etcdpy import process
-from etcdpy.logs import line_queue
-from etcdpy.logs.line_queue import LineQueue
-from etcdpy.logs.logger import Level, Logger, open_logger
-from etcdpy.logs.outputs import MEGABYTE, Rotation, open_sink, write_all
+from etcdpy.config import process
+from etcdpy.config.logs import line_queue
+from etcdpy.config.logs.line_queue import LineQueue
+from etcdpy.config.logs.logger import Level, Logger, open_logger
+from etcdpy.config.logs.outputs import MEGABYTE, Rotation, open_sink, write_all
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.programs import etcdpy_command
@@ -172,8 +172,8 @@ def test_a_proxy_whose_standard_error_is_never_read_retries_failed_handshakes(tm
 def test_a_hung_thread_and_a_blocked_traceback_do_not_prevent_the_exit(result, status):
     script = f"""if True:
         import asyncio, signal, sys, threading
-        from etcdpy import process
-        from etcdpy.logs import line_queue
+        from etcdpy.config import process
+        from etcdpy.config.logs import line_queue
         process.THREADS_WAIT_S = line_queue.FLUSH_S_MAX = 0.05
         async def serve():
             process.stop_signal()

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.cluster.version import Version
 from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.state.cluster.version import Version
+from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.cluster import MemberFailed
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client

@@ -10,6 +10,7 @@ from decimal import Decimal
 import grpc
 import pytest
 
+from etcdpy.api.peer import discovery
 from etcdpy.client import (
     AsyncClient,
     Client,
@@ -24,7 +25,6 @@ from etcdpy.client import (
 )
 from etcdpy.client.settings import Endpoint
 from etcdpy.config.settings import Config
-from etcdpy.peer import discovery
 
 ERRORS = [one for one in vars(errors).values() if isinstance(one, type) and issubclass(one, EtcdError)]
 both_clients = pytest.mark.parametrize("kind", [Client, AsyncClient])

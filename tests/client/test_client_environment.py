@@ -18,7 +18,7 @@ from etcdpy.client import (
     srv,
     srv_endpoints,
 )
-from etcdpy.srv_records import BlockingResolver
+from etcdpy.net.srv_records import BlockingResolver
 from tests.support.dns_server import dns_server
 from tests.support.pki import Authority
 

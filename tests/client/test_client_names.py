@@ -64,7 +64,7 @@ def test_importing_an_exception_does_not_load_the_client() -> None:
 
 def test_etcdpyctl_loads_only_the_modules_it_needs() -> None:
     arguments = ["get", "k", "--endpoints=127.0.0.1:1", "--command-timeout=0.1s"]
-    code = f"from etcdpy.ctl.main import main; main({arguments})"
+    code = f"from etcdpy.commands.ctl.main import main; main({arguments})"
     loaded = loaded_by(code)
     assert "etcdpy.client.sync_transport" in loaded
     assert not loaded & {

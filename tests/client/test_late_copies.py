@@ -9,9 +9,9 @@ import grpc
 import pytest
 
 from etcdpy.client import EtcdError, Settings, Unavailable, lock_queue, prefix, rpcs
-from etcdpy.logs.logger import Logger
-from etcdpy.proxy.grpc import members
-from etcdpy.proxy.grpc.cluster import ClusterClient
+from etcdpy.commands.proxy.grpc import members
+from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+from etcdpy.config.logs.logger import Logger
 from etcdpy.testing.ports import free_ports
 from tests.doctor.relay import Relay
 from tests.support.proxies import Gateway, GrpcProxy

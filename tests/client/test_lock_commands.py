@@ -16,7 +16,7 @@ TIMEOUT_S = 30.0
 # `elect` has no flag for its TTL.
 PROGRAM = """
 import sys
-from etcdpy.ctl import lock, main
+from etcdpy.commands.ctl import lock, main
 lock.DEFAULT_TTL_SECONDS = 3
 sys.exit(main.main(sys.argv[1:]))
 """

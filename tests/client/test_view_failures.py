@@ -24,9 +24,9 @@ from etcdpy.client import (
 )
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.watch_stream import ReceivedBatch, Stage
+from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
-from etcdpy.utl.main import main as etcdpyutl
 from tests.client.loop_thread import connector
 from tests.doctor.relay import Relay
 from tests.support.programs import old_kind, reference_program

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.lease import NotPrimary
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.lease import NotPrimary
 from tests.support.inprocess import cluster, leader_of, put, run
 from tests.support.waiting import wait_until
 

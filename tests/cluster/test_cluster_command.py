@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.cluster.bootstrap import BootstrapError
-from etcdpy.cluster.urls import Url
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.inprocess import cluster, configurations, leader_of, run

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.backend import Bucket
-from etcdpy.logs.logger import Logger
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.corruption_check import DataInconsistent
+from etcdpy.storage.backend import Bucket
 from tests.support.inprocess import cluster, configurations, leader_of, put, run
 from tests.support.waiting import wait_until
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy import embed
-from etcdpy.cluster.bootstrap import BootstrapError
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
 from etcdpy.config.value_types import ConfigError
-from etcdpy.logs.logger import Logger
+from etcdpy.state.cluster.bootstrap import BootstrapError
 from tests.support.client import Client
 from tests.support.inprocess import configurations, leader_of, put, read, run
 from tests.support.server import Server

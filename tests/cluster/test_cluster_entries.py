@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import UserAddOptions
+from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.server.apply.requests import encode_request
-from etcdpy.wire.protobuf import encode_varint
 from tests.support.inprocess import cluster, leader_of, put, run
 from tests.support.nested_txns import nested_put
 from tests.support.waiting import wait_until

@@ -13,19 +13,19 @@ import lmdb
 import pytest
 
 from etcdpy import embed
-from etcdpy.backend.mapping import find_mappings
-from etcdpy.cluster.urls import Url
+from etcdpy.api.peer.port import local_address_of
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.lease import LeaseNotFound
-from etcdpy.logs.logger import Logger
-from etcdpy.peer.port import local_address_of
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from etcdpy.server import member
 from etcdpy.server.background.hashing import Hashing
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.peer_api import PeerApi
-from etcdpy.wal import files
+from etcdpy.state.cluster.urls import Url
+from etcdpy.state.lease import LeaseNotFound
+from etcdpy.storage.backend.mapping import find_mappings
+from etcdpy.storage.wal import files
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import cluster, configurations, put, run
 from tests.support.server import Server
@@ -258,7 +258,7 @@ def test_local_address_is_used_if_the_feature_gate_is_on(
 ) -> None:
     """The address is patched to a loopback address, which etcd would not choose."""
     address = 9 if gate else 11  # different ones, because closed connections stay in the table for a while
-    monkeypatch.setattr("etcdpy.peer.port.local_address_of", lambda _: f"127.0.0.{address}")
+    monkeypatch.setattr("etcdpy.api.peer.port.local_address_of", lambda _: f"127.0.0.{address}")
 
     async def scenario() -> None:
         gates = f"SetMemberLocalAddr={str(gate).lower()}"

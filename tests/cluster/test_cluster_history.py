@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.doctor.metrics import parse_metrics
+from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster

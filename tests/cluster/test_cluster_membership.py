@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.cluster.membership import PeerUrlExists, TooManyLearners
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.errors import LearnerNotReady
+from etcdpy.state.cluster.membership import PeerUrlExists, TooManyLearners
 from tests.support.client import Client, Refusal
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
+from etcdpy.api.rpc.grpc.errors import to_rpc_error
+from etcdpy.config.logs.logger import Logger
 from etcdpy.embed import start
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.errors import to_rpc_error
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import Stopped
 from tests.server.three_members import TICK_S, ThreeMembers

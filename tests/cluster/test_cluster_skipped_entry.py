@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backend import Backend
+from etcdpy.storage.backend import Backend
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster, local_revision
 from tests.support.waiting import eventually
@@ -55,7 +55,7 @@ def has_lost(member: ClusterMember) -> bool:
 
 def hashes(member: ClusterMember) -> list[str]:
     """Return the hashes in the output of the documented command."""
-    command = [sys.executable, "-m", "etcdpy.ctl.main", f"--endpoints={member.endpoint}"]
+    command = [sys.executable, "-m", "etcdpy.commands.ctl.main", f"--endpoints={member.endpoint}"]
     done = subprocess.run(
         [*command, "endpoint", "hashkv", "--cluster"], capture_output=True, text=True, timeout=30, check=True
     )

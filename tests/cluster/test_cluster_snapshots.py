@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.backend import BackendClosed
-from etcdpy.peer.headers import request_headers
+from etcdpy.api.peer.headers import request_headers
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Message, MessageType, Snapshot
+from etcdpy.storage.backend import BackendClosed
 from tests.support.client import Client, WatchStream
 from tests.support.inprocess import cluster, isolate, leader_of, put, run
 from tests.support.quorum import MixedCluster, local_revision

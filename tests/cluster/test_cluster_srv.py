@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import embed, wal
-from etcdpy.cluster.urls import Url
-from etcdpy.logs.logger import Logger
-from etcdpy.srv_records import LookupFailed, SrvRecord
+from etcdpy import embed
+from etcdpy.config.logs.logger import Logger
+from etcdpy.net.srv_records import LookupFailed, SrvRecord
+from etcdpy.state.cluster.urls import Url
+from etcdpy.storage import wal
 from tests.support.inprocess import configurations, leader_of, put, read, run
 from tests.support.waiting import wait_until
 
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.config.settings import Config
-    from etcdpy.srv_records import Address
+    from etcdpy.net.srv_records import Address
 
 
 class FakeDns:

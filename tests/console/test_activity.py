@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from etcdpy.console.activity import Activity
+from etcdpy.operations.console.activity import Activity
 from etcdpy.server.report.counters import RequestTimes
 
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.client import CompactedError, rpcs
+from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.utl.main import main as etcdpyutl
 from tests.support.console import expect
 from tests.support.server import Server
 

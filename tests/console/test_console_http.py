@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-import etcdpy.console
+import etcdpy.operations.console
+from etcdpy.api.rpc.http.access import HttpAccess
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
-from etcdpy.console import pages
-from etcdpy.console.console import Console
-from etcdpy.rpc.http.access import HttpAccess
+from etcdpy.operations.console import pages
+from etcdpy.operations.console.console import Console
 from tests.rpc.fakes import FakeMember
 from tests.support.console import enable_auth, read_token
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd, Servers
 
-STATIC = Path(etcdpy.console.__file__).parent / "static"
+STATIC = Path(etcdpy.operations.console.__file__).parent / "static"
 REFUSED = "web pages from {} may not use this server; --cors={} allows it\n"
 
 

@@ -6,12 +6,12 @@ import threading
 
 from etcdpy import embed
 from etcdpy.client import AsyncClient, rpcs
-from etcdpy.cluster.urls import Url
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.console.findings import EXAMINATIONS_MAX, Findings
-from etcdpy.http1.client import HttpClient
-from etcdpy.logs.logger import Logger
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.operations.console.findings import EXAMINATIONS_MAX, Findings
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.inprocess import run
 

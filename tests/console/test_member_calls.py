@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy import embed
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.client import AsyncClient, Tls, rpcs
-from etcdpy.cluster.urls import Url
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.console.member_calls import MemberCalls
-from etcdpy.logs.logger import Logger
+from etcdpy.operations.console.member_calls import MemberCalls
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.errors import Code, RpcError
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.client.test_client_retries import ScriptedServer, stop_during_call
 from tests.support.inprocess import run

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from http.client import HTTPConnection
 
+from etcdpy.api.rpc.http import browser_repeats
 from etcdpy.client import prefix
-from etcdpy.rpc.http import browser_repeats
 from etcdpy.testing.ports import free_ports
 from tests.doctor.relay import Relay
 from tests.support.console import expect

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-import etcdpy.console
+import etcdpy.operations.console
+from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.client import rpcs
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.http.gateway_routes import ROUTES
 from tests.support.console import enable_auth, read_token, sign_in
 
 if TYPE_CHECKING:
@@ -263,7 +263,7 @@ def test_requests_are_refused_without_the_right(etcd_cluster: Cluster, new_page:
 
 def methods_in_sources() -> set[str]:
     """Return the names of all methods that the files of the console contain."""
-    files = (Path(etcdpy.console.__file__).parent / "static").rglob("*.js")
+    files = (Path(etcdpy.operations.console.__file__).parent / "static").rglob("*.js")
     code = "".join(file.read_text() for file in files)
     known = {path for paths in ROUTES.values() for path in paths}
     return known & set(re.findall(r'"(?:/v3/)?([\w/-]+)"', code)) | set(

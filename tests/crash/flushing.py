@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from etcdpy.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, Bucket
 
 FLUSHES = 40
 MAP_BYTES = 1 << 26

@@ -12,13 +12,12 @@ from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Protocol
 
-from etcdpy import embed, wal
-from etcdpy.auth.tokens import NoTokens
-from etcdpy.backend import Bucket, defragment
-from etcdpy.backend.tally import EMPTY_BYTES, record_bytes
+from etcdpy import embed
+from etcdpy.api.v2.extension import V2Extension
+from etcdpy.commands.utl import database as utl_database
+from etcdpy.commands.utl import main as utl
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
-from etcdpy.mvcc.record_import import import_records
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot
@@ -30,9 +29,11 @@ from etcdpy.server.space import alarm_clearing, auto_defragmentation
 from etcdpy.server.space.actions import Action
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
-from etcdpy.utl import database as utl_database
-from etcdpy.utl import main as utl
-from etcdpy.v2.extension import V2Extension
+from etcdpy.state.auth.tokens import NoTokens
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Bucket, defragment
+from etcdpy.storage.backend.tally import EMPTY_BYTES, record_bytes
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:

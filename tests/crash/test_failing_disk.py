@@ -15,8 +15,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from etcdpy.backend import Backend
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage.backend import Backend
 from tests.support.client import Client, Refusal
 from tests.support.programs import Kind, candidate_kind
 from tests.support.server import Server
@@ -196,7 +196,7 @@ def test_a_defragmentation_without_space_fails_alone(tmp_path: Path) -> None:
 @pytest.mark.external
 def test_a_restore_to_a_volume_without_a_free_page_says_so_and_leaves_nothing(tmp_path: Path) -> None:
     Backend.open(tmp_path / "db").close()
-    restore = '"$0" -m etcdpy.utl.main snapshot restore db --skip-hash-check --data-dir=data/new'
+    restore = '"$0" -m etcdpy.commands.utl.main snapshot restore db --skip-hash-check --data-dir=data/new'
     script = f"cat /dev/zero > data/filler; {restore}; echo $?; ls data"
     command = (*with_small_disk(tmp_path, "1m"), "sh", "-c", script, sys.executable)
     result = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)

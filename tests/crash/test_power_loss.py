@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 import lmdb
 import pytest
 
-from etcdpy.backend import Backend, BackendError
+from etcdpy.storage.backend import Backend, BackendError
 from tests.support.groups import installed_program
 
 from .flushing import FLUSHES, MAP_BYTES, content_of, contents

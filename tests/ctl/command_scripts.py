@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 
-from etcdpy.ctl import main as ctl
+from etcdpy.commands.ctl import main as ctl
 from tests.support.ctl_comparison import Step
 
 FORMATS = ("simple", "json", "fields")

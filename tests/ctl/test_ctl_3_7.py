@@ -37,7 +37,7 @@ def server(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 
 def run(server: Server, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "etcdpy.ctl.main", f"--endpoints={server.endpoint}", *arguments],
+        [sys.executable, "-m", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}", *arguments],
         capture_output=True,
         text=True,
         env=clean_environment(**variables),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.commandline.go_text import (
+from etcdpy.commands.commandline.go_text import (
     duration_text,
     json_text,
     parse_duration,

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 
 SECONDS_MAX = 30.0
-OURS = (sys.executable, "-m", "etcdpy.ctl.main")
+OURS = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 
 
 def etcdctl() -> tuple[str, ...]:

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.commandline.completion import completion_script
-from etcdpy.ctl import main as ctl
-from etcdpy.utl import main as utl
+from etcdpy.commands.commandline.completion import completion_script
+from etcdpy.commands.ctl import main as ctl
+from etcdpy.commands.utl import main as utl
 from tests.support.programs import clean_environment
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.commandline.parser import Command
+    from etcdpy.commands.commandline.parser import Command
 
 
 def leaves(command: Command) -> Iterator[Command]:
@@ -32,13 +32,13 @@ def leaves(command: Command) -> Iterator[Command]:
 def test_function_of_every_command_exists(command: Command) -> None:
     # The closure of `commands._import_on_run` contains the names of the function and of the module.
     function, module = (cell.cell_contents for cell in command.run.__closure__)  # type: ignore[union-attr]
-    assert callable(getattr(import_module(f"etcdpy.ctl.{module}"), function))
+    assert callable(getattr(import_module(f"etcdpy.commands.ctl.{module}"), function))
 
 
 def test_version_does_not_import_large_modules() -> None:
     """Imports dominate the run time of short commands."""
     code = (
-        "import sys; from etcdpy.ctl.main import main; code = main(['version']); "
+        "import sys; from etcdpy.commands.ctl.main import main; code = main(['version']); "
         "sys.stderr.write(' '.join(sorted(sys.modules))); sys.exit(code)"
     )
     done = subprocess.run(
@@ -46,7 +46,13 @@ def test_version_does_not_import_large_modules() -> None:
     )
     assert done.stdout.startswith("etcdpyctl version: ")
     loaded = set(done.stderr.split())
-    assert not loaded & {"grpc", "google.protobuf", "asyncio", "etcdpy.backend", "etcdpy.ctl.kv"}
+    assert not loaded & {
+        "grpc",
+        "google.protobuf",
+        "asyncio",
+        "etcdpy.storage.backend",
+        "etcdpy.commands.ctl.kv",
+    }
 
 
 @pytest.mark.parametrize("root", [ctl.ROOT, utl.ROOT], ids=lambda root: root.name)
@@ -92,7 +98,7 @@ def test_new_password_is_prompted_for_twice() -> None:
 
 def run(*arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "etcdpy.ctl.main", *arguments],
+        [sys.executable, "-m", "etcdpy.commands.ctl.main", *arguments],
         input=stdin,
         capture_output=True,
         text=True,

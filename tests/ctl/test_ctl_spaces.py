@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from etcdpy.commandline.errors import CommandError
-from etcdpy.commandline.go_text import first_field, split_words, trim_space, unquote
-from etcdpy.ctl import txn
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.go_text import first_field, split_words, trim_space, unquote
+from etcdpy.commands.ctl import txn
 from tests.support.programs import clean_environment
 
 ASCII_SPACES = "\t\f\r "
@@ -55,7 +55,7 @@ def run(command, endpoint, *arguments, stdin=b""):
     return subprocess.run(arguments, input=stdin, env=environment, capture_output=True, timeout=60)
 
 
-OURS = (sys.executable, "-m", "etcdpy.ctl.main")
+OURS = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 
 
 def test_a_bad_escape_in_an_interactive_watch_is_reported():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdpy.commandline.table import table_text
+from etcdpy.commands.commandline.table import table_text
 
 
 def test_headings_are_centred_and_cells_right_aligned() -> None:

@@ -6,10 +6,10 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import EtcdError
-from etcdpy.ctl import check, responses
-from etcdpy.ctl.client import CommandClient
-from etcdpy.ctl.main import main
-from etcdpy.ctl.printer import Printer
+from etcdpy.commands.ctl import check, responses
+from etcdpy.commands.ctl.client import CommandClient
+from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.printer import Printer
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.pki import Authority
 from tests.support.server import Server

@@ -8,9 +8,9 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import NoSpace
-from etcdpy.commandline.parser import parse
-from etcdpy.ctl.main import ROOT, main
-from etcdpy.ctl.usage import connection_flags
+from etcdpy.commands.commandline.parser import parse
+from etcdpy.commands.ctl.main import ROOT, main
+from etcdpy.commands.ctl.usage import connection_flags
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.server import Server
 from tests.support.waiting import eventually

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backup.encryption import generate_identity
 from etcdpy.client import Client, Tls
+from etcdpy.operations.backup.encryption import generate_identity
 from tests.backup import drill
 from tests.deploy.manifests import DEPLOY, objects
 from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, PODS, Pod, prepared_pods, write_hosts

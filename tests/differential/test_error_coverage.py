@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.rpc.grpc.errors import TABLE
+from etcdpy.api.rpc.grpc.errors import TABLE
 from tests.conftest import ROOT
 from tests.differential.test_error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
 from tests.differential.test_errors import REFUSED

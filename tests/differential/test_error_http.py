@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.api.rpc.grpc.errors import Code as GrpcCode
+from etcdpy.api.rpc.http.gateway import HTTP_STATUS
+from etcdpy.api.v2.store.errors import MESSAGES, Code
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.errors import Code as GrpcCode
-from etcdpy.rpc.http.gateway import HTTP_STATUS
-from etcdpy.v2.store.errors import MESSAGES, Code
 from tests.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client
 from tests.support.programs import old_kind

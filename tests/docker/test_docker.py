@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backup.encryption import generate_identity
+from etcdpy.operations.backup.encryption import generate_identity
 from tests.backup import drill
 from tests.docker.clone import PORTS, Clone, compose_blocks
 from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine

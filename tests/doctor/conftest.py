@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from etcdpy.ctl.main import main
+from etcdpy.commands.ctl.main import main
 from tests.doctor.stage import Shared, Stage
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.doctor.rules import backup
+from etcdpy.operations.doctor.rules import backup
 from tests.doctor.stage import PATIENT, Shared, Stage, codes
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import built_kind

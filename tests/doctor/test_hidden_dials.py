@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.doctor import hidden_dials
-from etcdpy.doctor.observations import Contact, Durations, Metrics
-from etcdpy.doctor.visits import Visit
+from etcdpy.operations.doctor import hidden_dials
+from etcdpy.operations.doctor.observations import Contact, Durations, Metrics
+from etcdpy.operations.doctor.visits import Visit
 
 HEALTHY_S, FAILING_S = 30, 5
 HEARTBEAT_S = 5 / 3

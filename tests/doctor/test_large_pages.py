@@ -6,9 +6,9 @@ from contextlib import suppress
 import pytest
 
 from etcdpy.client.settings import Endpoint
-from etcdpy.doctor import threads
-from etcdpy.doctor.metrics import parse_metrics
-from etcdpy.doctor.sockets import PAGE_BYTES_MAX, Dialer
+from etcdpy.operations.doctor import threads
+from etcdpy.operations.doctor.metrics import parse_metrics
+from etcdpy.operations.doctor.sockets import PAGE_BYTES_MAX, Dialer
 
 LINE = b'grpc_server_handling_seconds_bucket{grpc_method="Range",grpc_type="unary",le="0.005"} 12345\n'
 

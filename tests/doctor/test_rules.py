@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.ctl.doctor_text import report_text
-from etcdpy.doctor.causes import Cause, Failure
-from etcdpy.doctor.gathering import may_receive_token
-from etcdpy.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
-from etcdpy.doctor.observations import (
+from etcdpy.commands.ctl.doctor_text import report_text
+from etcdpy.operations.doctor.causes import Cause, Failure
+from etcdpy.operations.doctor.gathering import may_receive_token
+from etcdpy.operations.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
+from etcdpy.operations.doctor.observations import (
     Backup,
     Certificate,
     ClockOffset,
@@ -26,9 +26,9 @@ from etcdpy.doctor.observations import (
     Port,
     Volume,
 )
-from etcdpy.doctor.pages import PAGES, page_of
-from etcdpy.doctor.report import Level, Program, report_json
-from etcdpy.doctor.rules import judge
+from etcdpy.operations.doctor.pages import PAGES, page_of
+from etcdpy.operations.doctor.report import Level, Program, report_json
+from etcdpy.operations.doctor.rules import judge
 from etcdpy.proto import rpc_pb2 as pb
 
 DAY = 86_400

@@ -14,7 +14,7 @@ from itertools import chain
 from operator import call
 from threading import Thread
 
-from etcdpy import cli
+from etcdpy.commands import cli
 
 
 def name_of(one: object) -> str:

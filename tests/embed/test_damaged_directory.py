@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.backend import BackendCorrupt
-from etcdpy.bolt import write_file
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.storage.backend import BackendCorrupt
+from etcdpy.storage.bolt import write_file
 from etcdpy.testing.cluster import MemberFailed
 from tests.support.client import Client
 from tests.support.server import Server

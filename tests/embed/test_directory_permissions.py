@@ -7,8 +7,8 @@ import json
 from typing import TYPE_CHECKING
 
 from etcdpy import embed
+from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Level, Logger
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,13 +9,13 @@ import grpc
 import pytest
 
 from etcdpy import embed
-from etcdpy.backend import BackendFull
 from etcdpy.client import AsyncClient, prefix
-from etcdpy.cluster.urls import Url
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.state.cluster.urls import Url
+from etcdpy.storage.backend import BackendFull
 
 
 async def call(channel: grpc.aio.Channel, path: str, request: object, response: type) -> object:
@@ -167,7 +167,7 @@ def test_failed_backend_write_stops_the_member_and_loses_nothing(
         try:
             async with grpc.aio.insecure_channel(server.client_urls[0].removeprefix("http://")) as channel:
                 with monkeypatch.context() as patched:
-                    patched.setattr("etcdpy.backend.backend.write_batch", raise_backend_full)
+                    patched.setattr("etcdpy.storage.backend.backend.write_batch", raise_backend_full)
                     await put(channel, b"k", b"acknowledged")
                     error = await asyncio.wait_for(asyncio.shield(server.failed), 10)
                     assert isinstance(error, BackendFull)
@@ -201,7 +201,7 @@ def test_internal_error_while_applying_stops_the_member(
         try:
             async with grpc.aio.insecure_channel(server.client_urls[0].removeprefix("http://")) as channel:
                 with monkeypatch.context() as patched:
-                    patched.setattr("etcdpy.mvcc.txn.WriteTxn.put", raise_error)
+                    patched.setattr("etcdpy.state.mvcc.txn.WriteTxn.put", raise_error)
                     with pytest.raises(grpc.aio.AioRpcError):
                         await put(channel, b"k", b"v")
                     error = await asyncio.wait_for(asyncio.shield(server.failed), 10)

@@ -9,9 +9,9 @@ import socket
 import pytest
 
 from etcdpy import embed
+from etcdpy.api.peer.transport import PeerTransport
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
-from etcdpy.peer.transport import PeerTransport
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.scheduler import ROWS_MAX
 from etcdpy.server.startup.bootstrap import layout

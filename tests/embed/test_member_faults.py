@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy import embed
+from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Level, Logger
 from etcdpy.server.errors import Stopped
 from tests.support.inprocess import put
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from etcdpy import embed
 from etcdpy.client import Client
-from etcdpy.cluster.urls import Url
-from etcdpy.http1.client import HttpClient
-from etcdpy.logs.logger import Logger
+from etcdpy.config.logs.logger import Logger
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.state.cluster.urls import Url
 from tests.rpc.listening import on_both_loops
 from tests.support.inprocess import configurations
 from tests.support.programs import Kind

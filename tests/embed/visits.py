@@ -10,9 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.proto import election_pb2, lock_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.http.gateway_routes import ROUTES
 from tests.http2 import wire
 from tests.rpc.grpc_wire import pack_message, unpack_messages
 from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from etcdpy.proto import raft_internal_pb2, raft_pb2
-from etcdpy.wal.record import BadRecord, RecordKind, RecordReader
+from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -6,16 +6,16 @@ import asyncio
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.http1.limits import HttpLimits
-from etcdpy.http1.listening import close_listeners
-from etcdpy.http1.server import HttpServer
+from etcdpy.net.http1.limits import HttpLimits
+from etcdpy.net.http1.listening import close_listeners
+from etcdpy.net.http1.server import HttpServer
 from tests.rpc.listening import Peer
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from etcdpy.http1.messages import Handler
+    from etcdpy.net.http1.messages import Handler
 
 
 class RunningServer:

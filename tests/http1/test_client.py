@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.http1.client import RESPONSE_BYTES_MAX, ClientResponse, HttpClient, HttpError
-from etcdpy.http1.messages import Response
+from etcdpy.net.http1.client import RESPONSE_BYTES_MAX, ClientResponse, HttpClient, HttpError
+from etcdpy.net.http1.messages import Response
 from tests.http1.serving import serving
 from tests.rpc.listening import on_both_loops
 from tests.support.streams import StreamServer
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
     from pathlib import Path
 
-    from etcdpy.http1.messages import Request
+    from etcdpy.net.http1.messages import Request
 
 SECONDS = 10.0
 

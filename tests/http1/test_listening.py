@@ -7,9 +7,9 @@ import socket
 
 import pytest
 
-from etcdpy.http1.listening import close_listeners, existing_addresses
-from etcdpy.http1.messages import Request, Response
-from etcdpy.http1.server import HttpServer
+from etcdpy.net.http1.listening import close_listeners, existing_addresses
+from etcdpy.net.http1.messages import Request, Response
+from etcdpy.net.http1.server import HttpServer
 
 SECONDS_MAX = 5
 

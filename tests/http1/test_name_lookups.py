@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.http1.client import HttpClient
-from etcdpy.http1.name_lookups import find_addresses
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.http1.name_lookups import find_addresses
 from tests.http1.serving import serving
 from tests.http1.test_client import SECONDS, echo
 from tests.rpc.listening import on_both_loops

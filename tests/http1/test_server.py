@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.http1.messages import Body, BodyError, BodyTooLarge, Response
+from etcdpy.net.http1.messages import Body, BodyError, BodyTooLarge, Response
 from tests.http1.serving import body_of, get, post, serving
 from tests.rpc.listening import on_both_loops, run_with_timeout
 from tests.support.waiting import wait_until
@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.http1.messages import Request
+    from etcdpy.net.http1.messages import Request
 
 CLOSE = "Connection: close"
 MIB = 1024 * 1024

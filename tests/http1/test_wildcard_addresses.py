@@ -27,7 +27,7 @@ def refuse(event, arguments):
         raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
 sys.addaudithook(refuse)
 """
-MAIN = "from etcdpy.cli import main\nmain()"
+MAIN = "from etcdpy.commands.cli import main\nmain()"
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def test_free_port_is_the_same_in_both_families(namespace):
         sys.executable,
         "-c",
         "import asyncio\n"
-        "from etcdpy.http1.listening import bind\n"
+        "from etcdpy.net.http1.listening import bind\n"
         "first, second = asyncio.run(bind(asyncio.Protocol, '0.0.0.0', 0)).sockets\n"
         "assert first.getsockname()[1] == second.getsockname()[1]",
     )

@@ -18,7 +18,7 @@ from pathlib import Path
 if __name__ == "__main__":
     sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from etcdpy.http2 import Limits
+from etcdpy.net.http2 import Limits
 from tests.http2.wire import (
     GOAWAY,
     PREFACE_AND_SETTINGS,

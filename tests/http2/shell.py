@@ -1,7 +1,7 @@
 """A minimal HTTP/2 server on the engine, for tests with real clients.
 
 `/bytes/N` responds with N octets. Every other request is answered as a gRPC call with one empty message once
-it is complete. The server follows the docstring of `etcdpy.http2` and can record what it receives.
+it is complete. The server follows the docstring of `etcdpy.net.http2` and can record what it receives.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import asyncio
 import threading
 from typing import TYPE_CHECKING
 
-from etcdpy.http1.listening import close_listeners
-from etcdpy.http2 import Engine, Limits, RequestHeaders, prepare_headers
+from etcdpy.net.http1.listening import close_listeners
+from etcdpy.net.http2 import Engine, Limits, RequestHeaders, prepare_headers
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

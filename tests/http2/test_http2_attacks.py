@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.http2 import PREFACE, ErrorCode, Limits
-from etcdpy.http2.hpack import encode_static
-from etcdpy.http2.limits import TokenBucket
+from etcdpy.net.http2 import PREFACE, ErrorCode, Limits
+from etcdpy.net.http2.hpack import encode_static
+from etcdpy.net.http2.limits import TokenBucket
 from tests.http2.wire import (
     ACK,
     CONTINUATION,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.http2 import Limits
+from etcdpy.net.http2 import Limits
 from tests.http2.shell import PIECE, Server
 from tests.support.groups import installed_program
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.http2 import PREFACE, ErrorCode, Limits
-from etcdpy.http2.hpack import encode_static
+from etcdpy.net.http2 import PREFACE, ErrorCode, Limits
+from etcdpy.net.http2.hpack import encode_static
 from tests.http2.wire import (
     ACK,
     CONTINUATION,

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from etcdpy.http2 import Engine, Limits, RequestHeaders, prepare_headers
+from etcdpy.net.http2 import Engine, Limits, RequestHeaders, prepare_headers
 
 h2_connection = pytest.importorskip("h2.connection")
 h2_config = pytest.importorskip("h2.config")

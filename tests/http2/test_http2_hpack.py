@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from etcdpy.http2 import ConnectionFault, ErrorCode, huffman
-from etcdpy.http2.hpack import Decoder, Encoder, encode_static, prepare_headers
+from etcdpy.net.http2 import ConnectionFault, ErrorCode, huffman
+from etcdpy.net.http2.hpack import Decoder, Encoder, encode_static, prepare_headers
 from tests.http2 import nghttp2
 from tests.http2.stories import STORY_NAMES, load_story, make_lists
 

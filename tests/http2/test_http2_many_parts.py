@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.http2 import ErrorCode, Limits
-from etcdpy.http2.sender import CHUNK_BYTES, ChunkedParts
+from etcdpy.net.http2 import ErrorCode, Limits
+from etcdpy.net.http2.sender import CHUNK_BYTES, ChunkedParts
 from tests.http2 import wire
 from tests.http2.wire import RESPONSE_HEADERS, TRAILERS, Client, Frame, request, reset, window_update
 

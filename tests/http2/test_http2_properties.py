@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.http2 import PREFACE, ConnectionFault, ErrorCode
-from etcdpy.http2.hpack import Decoder, Encoder
+from etcdpy.net.http2 import PREFACE, ConnectionFault, ErrorCode
+from etcdpy.net.http2.hpack import Decoder, Encoder
 from tests.http2 import wire
 from tests.http2.fuzz_engine import run_and_check
 from tests.http2.wire import Client, body, cut_frames, frame, request, reset, window_update

@@ -7,12 +7,12 @@ import random
 
 import pytest
 
-from etcdpy.http2 import ConnectionFault, ErrorCode
-from etcdpy.http2.errors import StreamFault
-from etcdpy.http2.frames import WINDOW_MAX, encode_frame
-from etcdpy.http2.headers import build_request
-from etcdpy.http2.hpack import Decoder, Encoder
-from etcdpy.http2.request_cache import RequestCache
+from etcdpy.net.http2 import ConnectionFault, ErrorCode
+from etcdpy.net.http2.errors import StreamFault
+from etcdpy.net.http2.frames import WINDOW_MAX, encode_frame
+from etcdpy.net.http2.headers import build_request
+from etcdpy.net.http2.hpack import Decoder, Encoder
+from etcdpy.net.http2.request_cache import RequestCache
 from tests.http2.wire import (
     PREFACE_AND_SETTINGS,
     RESPONSE_HEADERS,

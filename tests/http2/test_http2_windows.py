@@ -1,6 +1,6 @@
 """What the layer above can decide: how much the peer may send, and how queued data is counted."""
 
-from etcdpy.http2 import Engine, Limits, QueueMemory
+from etcdpy.net.http2 import Engine, Limits, QueueMemory
 from tests.http2 import wire
 from tests.http2.wire import Client, body, request, reset, settings, window_update
 

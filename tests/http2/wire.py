@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from etcdpy.http2 import PREFACE, Engine, ErrorCode, Limits, RequestHeaders, prepare_headers
-from etcdpy.http2.hpack import encode_static
+from etcdpy.net.http2 import PREFACE, Engine, ErrorCode, Limits, RequestHeaders, prepare_headers
+from etcdpy.net.http2.hpack import encode_static
 
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = (
     range(10)

@@ -7,8 +7,8 @@ from collections import Counter
 import grpc
 import pytest
 
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.request_decoding import decode_request
 from tests.auth.conftest import QUICK_PASSWORDS
 from tests.support.groups import sized
 from tests.support.quorum import MixedCluster

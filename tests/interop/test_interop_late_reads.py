@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from etcdpy.peer.codec import MessageDecoder, MessageEncoder
+from etcdpy.api.peer.codec import MessageDecoder, MessageEncoder
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
 from tests.doctor.relay import Relay

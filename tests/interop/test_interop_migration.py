@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.commands.utl.main import main as utl
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.utl.main import main as utl
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster
 from tests.support.releases import OURS, kinds_of, mix, wait_for_version

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.commands.utl.main import main as utl
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.utl.main import main as utl
 from tests.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client, Refusal
 from tests.support.programs import built_kind

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from etcdpy import embed
-from etcdpy.bolt import BoltFile
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage.bolt import BoltFile
 from tests.crash.test_failing_disk import on_small_disk
 from tests.support.client import Client
 from tests.support.programs import built_kind, built_programs

@@ -27,9 +27,9 @@ NO_DELAY = "--strict-reconfig-check=false"
 # A member that kills itself when it has logged a message.
 KILLED_AT = """
 import os, signal, sys
-from etcdpy import cli
-from etcdpy.logs.line_queue import flush_all
-from etcdpy.logs.logger import Logger
+from etcdpy.commands import cli
+from etcdpy.config.logs.line_queue import flush_all
+from etcdpy.config.logs.logger import Logger
 write = Logger._write
 def write_and_die(self, level, message, fields):
     write(self, level, message, fields)

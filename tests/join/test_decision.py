@@ -8,10 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.cluster import Member
-from etcdpy.cluster.bootstrap import Cluster
-from etcdpy.cluster.founding import FoundingReport, Stage
-from etcdpy.join.decision import (
+from etcdpy.operations.join.decision import (
     Add,
     Adopt,
     Applicant,
@@ -25,6 +22,9 @@ from etcdpy.join.decision import (
     Wait,
     decide,
 )
+from etcdpy.state.cluster import Member
+from etcdpy.state.cluster.bootstrap import Cluster
+from etcdpy.state.cluster.founding import FoundingReport, Stage
 
 CLUSTER = 0xC1
 

@@ -9,13 +9,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from etcdpy.cluster.founding import FoundingReport, Stage
-from etcdpy.cluster.member import Member, encode_member
-from etcdpy.http1.client import HttpClient
-from etcdpy.join import force_check
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.operations.join import force_check
 from etcdpy.server.force_flag import ONCE_NAME, WARNING_INTERVAL_S, ForceFlag, is_repeated
 from etcdpy.server.member import Identity
 from etcdpy.server.startup.bootstrap import StoredCluster
+from etcdpy.state.cluster.founding import FoundingReport, Stage
+from etcdpy.state.cluster.member import Member, encode_member
 from etcdpy.testing.simulation.disk import SimDisk
 
 CLUSTER = 0xAB

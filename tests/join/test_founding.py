@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.cluster.founding import FOUNDING_PATH
+from etcdpy.state.cluster.founding import FOUNDING_PATH
 from tests.join.members import NO_DELAY, Members, killed_at
 from tests.support.programs import etcdpy_command, reference_kind
 from tests.support.scrape import fetch
@@ -19,7 +19,7 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.cluster, pytest.mark.external]
 slow = pytest.mark.slow
 FOUNDING = "founding a cluster"
-CONTAINER = (sys.executable, "-m", "etcdpy.container")
+CONTAINER = (sys.executable, "-m", "etcdpy.commands.container")
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ def test_survivor_that_has_done_nothing_yet_is_no_founder(cluster, survivor_is, 
         restore = [
             sys.executable,
             "-m",
-            "etcdpy.utl.main",
+            "etcdpy.commands.utl.main",
             "snapshot",
             "restore",
             tmp_path / "backup",

@@ -9,17 +9,18 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy import config_check, embed
-from etcdpy.cluster import Member, Url
-from etcdpy.cluster.bootstrap import BootstrapError
+from etcdpy import embed
+from etcdpy.commands import config_check
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import UsageError, hide_secrets, load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
-from etcdpy.join.cluster_api import ClusterApi
-from etcdpy.join.founding import founding_cluster
-from etcdpy.logs.logger import Logger
+from etcdpy.operations.join.cluster_api import ClusterApi
+from etcdpy.operations.join.founding import founding_cluster
 from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.state.cluster import Member, Url
+from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.testing.ports import free_ports
 
 JOIN = "--join=http://127.0.0.1:1"

@@ -6,12 +6,12 @@ import asyncio
 
 import pytest
 
-from etcdpy import cli
+from etcdpy.api.peer.initial_cluster import resolve_url
 from etcdpy.client import Client, EtcdError
 from etcdpy.client.routes import TunneledTls
-from etcdpy.http1.client import HttpClient
-from etcdpy.peer.initial_cluster import resolve_url
-from etcdpy.srv_records import DnsResolver, LookupFailed
+from etcdpy.commands import cli
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.srv_records import DnsResolver, LookupFailed
 
 HOST = "etcd-0..svc"
 

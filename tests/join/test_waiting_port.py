@@ -3,12 +3,12 @@
 import asyncio
 from contextlib import suppress
 
-from etcdpy.cluster.urls import Url
+from etcdpy.api.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.join import waiting_port
-from etcdpy.join.decision import Dial
-from etcdpy.logs.logger import Logger
-from etcdpy.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM
+from etcdpy.operations.join import waiting_port
+from etcdpy.operations.join.decision import Dial
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.inprocess import run
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.backend import Bucket
+from etcdpy.storage.backend import Bucket
 
 
 class FakeBackend:

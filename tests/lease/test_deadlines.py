@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.lease.deadlines import REBUILD_ENTRIES_MIN, REBUILD_ENTRIES_PER_CHANGE, Deadlines
+from etcdpy.state.lease.deadlines import REBUILD_ENTRIES_MIN, REBUILD_ENTRIES_PER_CHANGE, Deadlines
 from tests.support.groups import examples
 
 ids = st.integers(1, 6)

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from etcdpy.lease import (
+from etcdpy.proto.lease_pb2 import Lease as StoredLease
+from etcdpy.state.lease import (
     TTL_MAX_S,
     LeaseError,
     LeaseExists,
@@ -17,7 +18,6 @@ from etcdpy.lease import (
     Lessor,
     NotPrimary,
 )
-from etcdpy.proto.lease_pb2 import Lease as StoredLease
 
 TTL_MIN_S = 2
 RETRY_S = 7.0

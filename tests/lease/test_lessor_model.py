@@ -17,7 +17,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from etcdpy.lease import LeaseExists, LeaseExpired, LeaseNotFound, Lessor, NotPrimary
+from etcdpy.state.lease import LeaseExists, LeaseExpired, LeaseNotFound, Lessor, NotPrimary
 from tests.support.groups import examples
 
 if TYPE_CHECKING:

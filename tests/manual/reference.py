@@ -5,15 +5,15 @@ from __future__ import annotations
 from itertools import groupby
 from pathlib import Path
 
-from etcdpy.commandline.help import flag_lines
+from etcdpy.commands.commandline.help import flag_lines
+from etcdpy.commands.ctl import commands as ctl
+from etcdpy.commands.proxy.gateway import GATEWAY
+from etcdpy.commands.proxy.grpc_proxy import GRPC_PROXY
+from etcdpy.commands.utl import commands as utl
 from etcdpy.config import removed_flags
 from etcdpy.config.feature_gates import GATES
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.help import USAGE
-from etcdpy.ctl import commands as ctl
-from etcdpy.proxy.gateway import GATEWAY
-from etcdpy.proxy.grpc_proxy import GRPC_PROXY
-from etcdpy.utl import commands as utl
 from tests.manual import api_reference
 
 DIRECTORY = Path(__file__).resolve().parents[2] / "docs" / "reference"

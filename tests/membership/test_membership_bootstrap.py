@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.cluster.bootstrap import (
+from etcdpy.raft.messages import ConfChangeType
+from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
     check_advertised_urls,
     check_not_bootstrapped,
@@ -14,9 +15,8 @@ from etcdpy.cluster.bootstrap import (
     join_cluster,
     new_cluster,
 )
-from etcdpy.cluster.member import Member, decode_context
-from etcdpy.cluster.urls import parse_initial_cluster
-from etcdpy.raft.messages import ConfChangeType
+from etcdpy.state.cluster.member import Member, decode_context
+from etcdpy.state.cluster.urls import parse_initial_cluster
 
 THREE = ",".join(f"n{number}=http://10.0.0.{number}:2380" for number in (1, 2, 3))
 

@@ -9,10 +9,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.cluster.bootstrap import new_member
-from etcdpy.cluster.member import ChangeContext, MalformedMember, Member, encode_context, encode_member
-from etcdpy.cluster.membership import (
+from etcdpy.raft.messages import ConfChange, ConfChangeType
+from etcdpy.state.cluster.bootstrap import new_member
+from etcdpy.state.cluster.member import ChangeContext, MalformedMember, Member, encode_context, encode_member
+from etcdpy.state.cluster.membership import (
     CorruptMembership,
     Downgrade,
     MemberExists,
@@ -24,10 +24,10 @@ from etcdpy.cluster.membership import (
     PeerUrlExists,
     TooManyLearners,
 )
-from etcdpy.cluster.urls import BadUrl
-from etcdpy.cluster.v2_format import ClusterState, dump_store, load_store
-from etcdpy.cluster.version import BadVersion, Version
-from etcdpy.raft.messages import ConfChange, ConfChangeType
+from etcdpy.state.cluster.urls import BadUrl
+from etcdpy.state.cluster.v2_format import ClusterState, dump_store, load_store
+from etcdpy.state.cluster.version import BadVersion, Version
+from etcdpy.storage.backend import Backend, Bucket
 from tests.support.groups import examples
 from tests.support.memory_buckets import MemoryBuckets
 

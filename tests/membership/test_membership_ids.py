@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.cluster.ids import cluster_id, format_id, member_id, parse_id
-from etcdpy.cluster.urls import (
+from etcdpy.state.cluster.ids import cluster_id, format_id, member_id, parse_id
+from etcdpy.state.cluster.urls import (
     BadUrl,
     Url,
     check_bind_urls,
@@ -19,7 +19,7 @@ from etcdpy.cluster.urls import (
     parse_urls,
     url_difference,
 )
-from etcdpy.cluster.version import (
+from etcdpy.state.cluster.version import (
     BadVersion,
     Version,
     decide_cluster_version,

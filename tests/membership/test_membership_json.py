@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.cluster.member import (
+from etcdpy.state.cluster.member import (
     ChangeContext,
     MalformedMember,
     Member,
@@ -19,7 +19,7 @@ from etcdpy.cluster.member import (
     encode_member,
     encode_members,
 )
-from etcdpy.cluster.v2_format import (
+from etcdpy.state.cluster.v2_format import (
     ClusterState,
     MalformedStore,
     PublishedAttributes,
@@ -29,7 +29,7 @@ from etcdpy.cluster.v2_format import (
     encode_version_request,
     load_store,
 )
-from etcdpy.cluster.version import Version
+from etcdpy.state.cluster.version import Version
 from tests.support.groups import examples
 
 some = settings(derandomize=True, deadline=None, max_examples=examples(200))

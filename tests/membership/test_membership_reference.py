@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.cluster.bootstrap import new_cluster
-from etcdpy.cluster.ids import format_id
-from etcdpy.cluster.member import decode_members, encode_members
-from etcdpy.cluster.urls import parse_initial_cluster
-from etcdpy.cluster.v2_format import dump_store, load_store
 from etcdpy.proto import snap_pb2
 from etcdpy.proto.raft_pb2 import Snapshot
+from etcdpy.state.cluster.bootstrap import new_cluster
+from etcdpy.state.cluster.ids import format_id
+from etcdpy.state.cluster.member import decode_members, encode_members
+from etcdpy.state.cluster.urls import parse_initial_cluster
+from etcdpy.state.cluster.v2_format import dump_store, load_store
 from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.cluster.member import Member
+    from etcdpy.state.cluster.member import Member
     from tests.support.programs import Kind
 
 TOKEN = "token of this test"

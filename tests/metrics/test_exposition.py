@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.metrics import Family, Histogram, doubling, exposition, labels
-from etcdpy.metrics.exposition import number
+from etcdpy.foundation.metrics import Family, Histogram, doubling, exposition, labels
+from etcdpy.foundation.metrics.exposition import number
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from etcdpy.metrics import process
+from etcdpy.foundation.metrics import process
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc")

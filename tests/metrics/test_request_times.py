@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.logs.logger import Logger
-from etcdpy.metrics.histogram import Histogram
+from etcdpy.config.logs.logger import Logger
+from etcdpy.foundation.metrics.histogram import Histogram
 from etcdpy.server.report.counters import RequestTimes, WatchTimes
 from tests.support.inprocess import configurations, put, run
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.backend import Backend
-from etcdpy.mvcc import Event, Store
+from etcdpy.state.mvcc import Event, Store
+from etcdpy.storage.backend import Backend
 
 
 class Disk:

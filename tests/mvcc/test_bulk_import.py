@@ -12,11 +12,10 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.row_sorter import RowSorter
-from etcdpy.mvcc import CorruptStore
-from etcdpy.mvcc.key_counts import KeyCounts
-from etcdpy.mvcc.key_index import (
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.state.mvcc import CorruptStore
+from etcdpy.state.mvcc.key_counts import KeyCounts
+from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     decode_live_entry,
     depth_of,
@@ -24,9 +23,10 @@ from etcdpy.mvcc.key_index import (
     link,
     move_attachment,
 )
-from etcdpy.mvcc.record_import import import_records
-from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_revision, is_tombstone
-from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_revision, is_tombstone
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.row_sorter import RowSorter
 from tests.support.groups import examples
 
 KEYS = [

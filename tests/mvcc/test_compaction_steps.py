@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backend import Bucket
-from etcdpy.mvcc import Compacted, FutureRevision
-from etcdpy.mvcc.records import Revision, decode_revision
+from etcdpy.state.mvcc import Compacted, FutureRevision
+from etcdpy.state.mvcc.records import Revision, decode_revision
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from tests.mvcc.conftest import Disk

@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backend import Bucket
-from etcdpy.mvcc import Compacted, FutureRevision, HashKV
-from etcdpy.mvcc.hash import STEP_ROWS, run_job
-from etcdpy.mvcc.record_pages import PAGE_BYTES
+from etcdpy.state.mvcc import Compacted, FutureRevision, HashKV
+from etcdpy.state.mvcc.hash import STEP_ROWS, run_job
+from etcdpy.state.mvcc.record_pages import PAGE_BYTES
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from tests.mvcc.conftest import Disk

@@ -3,7 +3,7 @@
 from bisect import bisect_left
 from random import Random
 
-from etcdpy.mvcc import Store
+from etcdpy.state.mvcc import Store
 
 
 def test_whole_segments_have_the_number_of_their_keys(disk):

@@ -8,7 +8,7 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.mvcc.range_cache import CACHE_BYTES_MAX, CACHED_MAX, KEY_BYTES_MAX, SEEN_MAX, RangeCache
+from etcdpy.state.mvcc.range_cache import CACHE_BYTES_MAX, CACHED_MAX, KEY_BYTES_MAX, SEEN_MAX, RangeCache
 from tests.mvcc.conftest import Disk
 from tests.support.groups import examples
 

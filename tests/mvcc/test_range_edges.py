@@ -4,10 +4,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.mvcc import FutureRevision, KeyMeta
-from etcdpy.mvcc.records import key_of
-from etcdpy.mvcc.values import Values
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import FutureRevision, KeyMeta
+from etcdpy.state.mvcc.records import key_of
+from etcdpy.state.mvcc.values import Values
 from tests.rpc.fakes import read_range
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def test_pages_of_an_older_revision_have_the_number_of_remaining_keys(
         found += [key_of(kv) for kv in page.kvs]
         counts.append(page.count)
         start = found[-1] + b"\x00" if page.count > 2 else b""
-        monkeypatch.setattr("etcdpy.mvcc.key_counts.KeyCounts.whole_segments", None)
+        monkeypatch.setattr("etcdpy.state.mvcc.key_counts.KeyCounts.whole_segments", None)
     assert found == KEYS
     assert counts == list(range(len(KEYS), 0, -2))
 

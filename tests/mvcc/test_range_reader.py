@@ -11,17 +11,17 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
-from etcdpy.backend import Bucket
-from etcdpy.mvcc import Compacted, FutureRevision, Store
-from etcdpy.mvcc.values import STEP_BYTES
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import Compacted, FutureRevision, Store
+from etcdpy.state.mvcc.values import STEP_BYTES
+from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
 from tests.mvcc.conftest import Disk
 from tests.support.groups import examples
 
 if TYPE_CHECKING:
-    from etcdpy.mvcc import RangeReader
+    from etcdpy.state.mvcc import RangeReader
 
 ALL = b"\0"
 KEYS = st.integers(0, 40).map(lambda number: b"%02d" % number)

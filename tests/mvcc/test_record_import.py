@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.mvcc import CorruptStore, Store
-from etcdpy.mvcc.record_import import import_records
-from etcdpy.mvcc.records import encode_revision
+from etcdpy.state.mvcc import CorruptStore, Store
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Backend, Bucket
 from tests.support.store_rows import comparable
 
 KEYS = [b"a", b"b", b"c" * 600, b"d"]

@@ -16,11 +16,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.mvcc import Compacted, FutureRevision, KeyMeta, Store
-from etcdpy.mvcc.record_import import import_records
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import Compacted, FutureRevision, KeyMeta, Store
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.storage.backend import Backend, Bucket
 from tests.support.groups import examples
 from tests.support.store_rows import comparable
 

@@ -4,11 +4,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backend import Bucket
-from etcdpy.mvcc import CorruptStore, Store
-from etcdpy.mvcc.record_import import import_records
-from etcdpy.mvcc.records import encode_revision
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.state.mvcc import CorruptStore, Store
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

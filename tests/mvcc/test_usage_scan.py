@@ -5,12 +5,12 @@ import shutil
 
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.mvcc import Store
-from etcdpy.mvcc.records import key_of
-from etcdpy.mvcc.usage_scan import UsageScan
 from etcdpy.proto.usage_pb2 import UsageRequest
-from etcdpy.usage.sums import UsageSums
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.records import key_of
+from etcdpy.state.mvcc.usage_scan import UsageScan
+from etcdpy.state.usage.sums import UsageSums
+from etcdpy.storage.backend import Backend, Bucket
 
 LONG = b"a/" + b"x" * 600
 

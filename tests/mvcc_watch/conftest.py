@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.mvcc import Event, EventType
-from etcdpy.mvcc.compaction import ReadHold
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
+from etcdpy.state.mvcc import Event, EventType
+from etcdpy.state.mvcc.compaction import ReadHold
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.mvcc.watch import Watcher
-    from etcdpy.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch import Watcher
+    from etcdpy.state.mvcc.watch_events import EncodedEvents
 
 
 class FakeStore:

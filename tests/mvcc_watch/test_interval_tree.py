@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.mvcc.interval_tree import IntervalTree
+from etcdpy.state.mvcc.interval_tree import IntervalTree
 from tests.support.groups import examples
 
 keys = st.binary(max_size=2).map(lambda key: bytes(byte % 4 * 85 for byte in key))

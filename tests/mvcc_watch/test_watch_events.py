@@ -5,11 +5,11 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.mvcc import Event as Change
-from etcdpy.mvcc import EventType
-from etcdpy.mvcc.watch_events import EncodedEvents, EventEncoder, encode_event
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
+from etcdpy.state.mvcc import Event as Change
+from etcdpy.state.mvcc import EventType
+from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, encode_event
 from tests.support.groups import examples
 
 values = st.binary(max_size=3) | st.sampled_from(

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.mvcc import watch, watch_history
-from etcdpy.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub, WatchState
+from etcdpy.state.mvcc import watch, watch_history
+from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub, WatchState
 
 if TYPE_CHECKING:
     from collections.abc import Callable

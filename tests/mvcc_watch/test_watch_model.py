@@ -16,8 +16,8 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from etcdpy.mvcc.watch import Watcher, WatchHub, WatchState
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+from etcdpy.state.mvcc.watch import Watcher, WatchHub, WatchState
 from tests.support.groups import examples
 
 if TYPE_CHECKING:

@@ -4,13 +4,13 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.backend import Backend
-from etcdpy.lease import Lessor
-from etcdpy.mvcc import Store, WatchHub
-from etcdpy.mvcc.watch import WatchState
-from etcdpy.mvcc.watch_history import WATCHER_ROWS
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.stepped_write import SteppedWrite
+from etcdpy.state.lease import Lessor
+from etcdpy.state.mvcc import Store, WatchHub
+from etcdpy.state.mvcc.watch import WatchState
+from etcdpy.state.mvcc.watch_history import WATCHER_ROWS
+from etcdpy.storage.backend import Backend
 
 pytestmark = pytest.mark.patches
 

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.mvcc import Store, WatchHub
-from etcdpy.mvcc.records import encode_revision
+from etcdpy.state.mvcc import Store, WatchHub
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Backend, Bucket
 from tests.support.groups import examples
 
 if TYPE_CHECKING:

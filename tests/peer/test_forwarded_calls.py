@@ -4,11 +4,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.lease import LeaseNotFound
-from etcdpy.peer.forwarded_calls import BATCHES_MAX, DIALS_MIN, RENEW, REQUESTS_MIN, SLOW_S, ForwardedCalls
+from etcdpy.api.peer.forwarded_calls import (
+    BATCHES_MAX,
+    DIALS_MIN,
+    RENEW,
+    REQUESTS_MIN,
+    SLOW_S,
+    ForwardedCalls,
+)
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import renewal_batches as batches
 from etcdpy.server.errors import NoLeader, Timeout
+from etcdpy.state.lease import LeaseNotFound
 
 TTL_S, TIMEOUT_S = 10, 7.0
 
@@ -60,7 +67,7 @@ class Follower:
 
 @pytest.fixture
 def follower(monkeypatch):
-    monkeypatch.setattr("etcdpy.peer.forwarded_calls.peer_connections_max", lambda: 4196)
+    monkeypatch.setattr("etcdpy.api.peer.forwarded_calls.peer_connections_max", lambda: 4196)
     return Follower()
 
 

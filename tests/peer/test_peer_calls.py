@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from etcdpy.http1.client import HttpClient
-from etcdpy.peer.calls import PeerCalls, try_urls
+from etcdpy.api.peer.calls import PeerCalls, try_urls
+from etcdpy.net.http1.client import HttpClient
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

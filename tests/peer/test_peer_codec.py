@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
-from etcdpy.peer.errors import MalformedStream
+from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
+from etcdpy.api.peer.errors import MalformedStream
 from etcdpy.raft.messages import Entry, Message, MessageType
 
 LOCAL, REMOTE = 7, 9

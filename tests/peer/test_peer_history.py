@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from etcdpy.http1.client import HttpClient
-from etcdpy.peer import probing
-from etcdpy.peer.calls import try_urls
-from etcdpy.peer.headers import HISTORY_ID, HISTORY_MISMATCH, request_headers
+from etcdpy.api.peer import probing
+from etcdpy.api.peer.calls import try_urls
+from etcdpy.api.peer.headers import HISTORY_ID, HISTORY_MISMATCH, request_headers
+from etcdpy.net.http1.client import HttpClient
 from etcdpy.raft.messages import Entry
 from tests.peer.test_peer_transport import CLUSTER, connect, heartbeat, pair, run
 from tests.support.waiting import wait_until

@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.cluster.bootstrap import BootstrapError
-from etcdpy.cluster.urls import Url
+from etcdpy.api.peer.initial_cluster import find_cluster
+from etcdpy.api.peer.srv_discovery import find_by_srv
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
-from etcdpy.peer.initial_cluster import find_cluster
-from etcdpy.peer.srv_discovery import find_by_srv
-from etcdpy.srv_records import LookupFailed, SrvRecord
+from etcdpy.net.srv_records import LookupFailed, SrvRecord
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.urls import Url
 from tests.support.dns_server import dns_server
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.srv_records import Address
+    from etcdpy.net.srv_records import Address
 
 SSL, PLAIN = "_etcd-server-ssl._tcp.example.org", "_etcd-server._tcp.example.org"
 

@@ -12,20 +12,20 @@ import aiohttp
 import pytest
 import uvloop
 
+from etcdpy.api.peer.tls import PeerTls, Resolver
 from etcdpy.config.settings import Config
-from etcdpy.http1.client import HttpClient
-from etcdpy.http1.listening import close_listeners
-from etcdpy.http1.messages import Response
-from etcdpy.http1.server import HttpServer
-from etcdpy.peer.tls import PeerTls, Resolver
-from etcdpy.tls.settings import BadTls
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.http1.listening import close_listeners
+from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.server import HttpServer
+from etcdpy.net.tls.settings import BadTls
 from tests.support.pki import Authority, Identity
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
     from pathlib import Path
 
-    from etcdpy.http1.messages import Request
+    from etcdpy.net.http1.messages import Request
 
 pytestmark = pytest.mark.lengthy
 
@@ -219,7 +219,7 @@ def test_unfinished_handshakes_are_closed_at_the_end(run, authority, identity):
 def test_all_names_of_an_address_are_found(tmp_path, monkeypatch):
     hosts = tmp_path / "hosts"
     hosts.write_text("# ours\n10.0.0.1 pod.client pod\nbad line\n10.0.0.2 other\n10.0.0.1\ta.etcd # peer\n")
-    monkeypatch.setattr("etcdpy.http1.name_lookups.HOSTS_FILE", hosts)
+    monkeypatch.setattr("etcdpy.net.http1.name_lookups.HOSTS_FILE", hosts)
     monkeypatch.setattr("socket.getnameinfo", lambda *arguments: ("pod.client", "0"))
     monkeypatch.setattr("dns.resolver.resolve_address", lambda address: ["pod.client.", "b.etcd."])
     assert asyncio.run(Resolver().names("10.0.0.1")) == ["pod.client", "pod", "a.etcd"]

@@ -11,14 +11,14 @@ from typing import Any, cast
 import aiohttp
 import pytest
 
-from etcdpy.http1.listening import close_listeners
-from etcdpy.logs.logger import Logger
-from etcdpy.peer import listener, probing
-from etcdpy.peer.codec import MessageEncoder
-from etcdpy.peer.listener import PeerListener
-from etcdpy.peer.metrics import PeerMetrics
-from etcdpy.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS, StreamWriter
-from etcdpy.peer.transport import PeerTransport, drop_redundant
+from etcdpy.api.peer import listener, probing
+from etcdpy.api.peer.codec import MessageEncoder
+from etcdpy.api.peer.listener import PeerListener
+from etcdpy.api.peer.metrics import PeerMetrics
+from etcdpy.api.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS, StreamWriter
+from etcdpy.api.peer.transport import PeerTransport, drop_redundant
+from etcdpy.config.logs.logger import Logger
+from etcdpy.net.http1.listening import close_listeners
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
 from etcdpy.server.history import History

@@ -115,7 +115,7 @@ def test_unused_plugin_imports_no_heavy_modules(pytester: pytest.Pytester) -> No
         import sys
 
         def test_modules():
-            light = {"etcdpy", "etcdpy.compilation", "etcdpy.proto", "etcdpy.proto.version", "etcdpy.testing"}
+            light = {"etcdpy", "etcdpy.foundation.compilation", "etcdpy.proto", "etcdpy.proto.version", "etcdpy.testing"}
             loaded = {one for one in sys.modules if one.startswith("etcdpy.") or one == "etcdpy"}
             assert loaded == {*light, "etcdpy.testing.pytest_plugin"}
             assert not sys.modules.keys() & {"grpc", "uvloop", "google.protobuf", "httptools", "lmdb"}
@@ -129,11 +129,11 @@ def test_modules_with_rewritten_assertions_count_as_sources(
 ) -> None:
     """pytest rewrites the assertions of a whole package if it is installed from a wheel and has a plugin."""
     monkeypatch.setenv("ETCDPY_PURE", "1")
-    pytester.makeconftest("import pytest; pytest.register_assert_rewrite('etcdpy.http2')")
+    pytester.makeconftest("import pytest; pytest.register_assert_rewrite('etcdpy.net.http2')")
     pytester.makepyfile(
         """
-        from etcdpy.compilation import is_compiled
-        from etcdpy.http2 import engine
+        from etcdpy.foundation.compilation import is_compiled
+        from etcdpy.net.http2 import engine
 
         def test_it():
             assert type(engine.__spec__.loader).__name__ == "AssertionRewritingHook"

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING
 import grpc
 import pytest
 
-from etcdpy import cli
-from etcdpy.commandline.parser import parse_flags
-from etcdpy.logs.logger import Level, Logger
-from etcdpy.proxy.gateway import START, open_gateway
-from etcdpy.proxy.tcp_forwarding import Forwarder, Target
+from etcdpy.commands import cli
+from etcdpy.commands.commandline.parser import parse_flags
+from etcdpy.commands.proxy.gateway import START, open_gateway
+from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
+from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.testing.ports import free_ports
 from tests.rpc.listening import on_both_loops
 from tests.support.client import Client
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
     from pathlib import Path
 
-    from etcdpy.srv_records import SrvResolver
+    from etcdpy.net.srv_records import SrvResolver
     from tests.support.pki import Identity
     from tests.support.programs import Kind
 

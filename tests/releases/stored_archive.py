@@ -11,9 +11,9 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.backup.encryption import generate_identity
-from etcdpy.backup.format import FORMAT
 from etcdpy.client import Client, op
+from etcdpy.operations.backup.encryption import generate_identity
+from etcdpy.operations.backup.format import FORMAT
 from tests.backup import drill
 from tests.releases import stored_data
 from tests.releases.stored_data import EVERYTHING, ROOT, fields, text

@@ -16,9 +16,9 @@ from typing import Any
 
 import lmdb
 
-from etcdpy import bolt
 from etcdpy.client import Client, CompactedError, KeyValue, NoSpace, from_key, op, prefix, rpcs
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage import bolt
 from tests.support.programs import candidate_kind
 from tests.support.scrape import fetch
 from tests.support.server import Server

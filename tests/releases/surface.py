@@ -29,7 +29,7 @@ from tests.support.scrape import fetch, scrape
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from etcdpy.commandline.parser import Command
+    from etcdpy.commands.commandline.parser import Command
 
 Fact = tuple[str, str]
 
@@ -43,12 +43,12 @@ def python_facts() -> Iterator[Fact]:
 
 def command_facts() -> Iterator[Fact]:
     """Yield the subcommands and flags of all programs. A flag that takes a value has its type."""
-    from etcdpy import cli
+    from etcdpy.commands import cli
+    from etcdpy.commands.ctl import main as ctl
+    from etcdpy.commands.proxy.gateway import GATEWAY
+    from etcdpy.commands.proxy.grpc_proxy import GRPC_PROXY
+    from etcdpy.commands.utl import main as utl
     from etcdpy.config import sources
-    from etcdpy.ctl import main as ctl
-    from etcdpy.proxy.gateway import GATEWAY
-    from etcdpy.proxy.grpc_proxy import GRPC_PROXY
-    from etcdpy.utl import main as utl
 
     scripts = importlib.metadata.entry_points(group="console_scripts")
     yield from (("programs", script.name) for script in scripts if script.module.startswith("etcdpy."))

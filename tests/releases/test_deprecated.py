@@ -14,16 +14,17 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import deprecated, embed
+from etcdpy import embed
 from etcdpy.client import Client, errors, results, rpcs, waiting_line
-from etcdpy.commandline.completion import SHELLS
-from etcdpy.ctl import main as ctl
-from etcdpy.logs.logger import Level
+from etcdpy.commands.commandline.completion import SHELLS
+from etcdpy.commands.ctl import main as ctl
+from etcdpy.commands.utl.main import main as etcdpyutl
+from etcdpy.config.logs.logger import Level
+from etcdpy.foundation import deprecated
 from etcdpy.testing import firewall, namespaces
 from etcdpy.testing.cluster import ClusterMember
 from etcdpy.testing.firewall import CountedRule, Firewall, NetworkHost, Partition, Rule
 from etcdpy.testing.starter import Starter
-from etcdpy.utl.main import main as etcdpyutl
 from tests.releases import stored_data
 from tests.releases.surface import RELEASES
 from tests.support.scrape import scrape

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from etcdpy import __version__
-from etcdpy.backup.format import FORMAT
 from etcdpy.client import Client
+from etcdpy.operations.backup.format import FORMAT
 from tests.backup import drill
 from tests.releases import stored_data
 from tests.releases.stored_archive import (

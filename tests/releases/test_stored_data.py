@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.backend.buckets import NAMES, TAILS_NAME
 from etcdpy.client import Client
-from etcdpy.utl.main import main as etcdpyutl
+from etcdpy.commands.utl.main import main as etcdpyutl
+from etcdpy.storage.backend.buckets import NAMES, TAILS_NAME
 from tests.releases import stored_data
 from tests.releases.surface import RELEASES
 from tests.support.scrape import scrape

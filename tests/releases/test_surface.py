@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import __version__
-from etcdpy.ctl import deprecated
+from etcdpy.commands.ctl import deprecated
 from tests.releases import python_names, surface
 
 if TYPE_CHECKING:

@@ -14,14 +14,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.auth import NO_USER, AuthError, AuthInfo, AuthStore, SimpleTokens
-from etcdpy.backend import Backend
-from etcdpy.lease import LeaseError, LeaseNotFound, Lessor
-from etcdpy.mvcc import Compacted, Event, FutureRevision, MvccError, Store
-from etcdpy.mvcc.watch import WatchHub
+from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.rpc.grpc.call import Call
 from etcdpy.server.apply.fast_requests import (
     SimpleDelete,
     SimplePut,
@@ -37,12 +32,17 @@ from etcdpy.server.errors import NotSupported, ServerError
 from etcdpy.server.proposals import Done, RequestIds, Result
 from etcdpy.server.report.counters import MemberMetrics
 from etcdpy.server.scheduler import Scheduler
+from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore, SimpleTokens
+from etcdpy.state.lease import LeaseError, LeaseNotFound, Lessor
+from etcdpy.state.mvcc import Compacted, Event, FutureRevision, MvccError, Store
+from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.storage.backend import Backend
 from tests.support.applying import apply_delete_range, apply_txn
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.rpc.grpc.errors import RpcError
+    from etcdpy.api.rpc.grpc.errors import RpcError
 
 
 @dataclass

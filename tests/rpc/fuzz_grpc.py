@@ -4,7 +4,7 @@
 
 An input is a program for a client, a clock and three services (unary, server stream, bidirectional): one
 octet selects an action, the next ones its arguments. The HTTP/2 engine receives valid frames only; invalid
-frames have their own fuzzer. `run_and_check` checks the contract of `etcdpy.rpc.grpc.call`, and compares
+frames have their own fuzzer. `run_and_check` checks the contract of `etcdpy.api.rpc.grpc.call`, and compares
 the messages that services received with those of a simple reference parser.
 """
 
@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING, Any
 if __name__ == "__main__":
     sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from etcdpy.http2 import Limits
-from etcdpy.rpc.grpc.errors import Code, RpcError
-from etcdpy.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.net.http2 import Limits
 from tests.rpc.grpc_wire import RECEIVE_BYTES_MAX, MemoryClient, NoMember, pack_message
 
 if TYPE_CHECKING:
-    from etcdpy.rpc.grpc.call import Call
-    from etcdpy.rpc.grpc.http2_calls import Http2Call
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.http2_calls import Http2Call
 
 HELD_BYTES_MAX = 40_000
 LIMITS = Limits(

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from etcdpy.http2 import PREFACE, Engine, Limits
-from etcdpy.http2.hpack import Decoder, encode_static
-from etcdpy.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.rpc.grpc.http2_calls import GrpcConnection
-from etcdpy.rpc.grpc.router import Kind, Method, Router
-from etcdpy.rpc.port.port import Port, PortLimits
-from etcdpy.rpc.port.timer_wheel import TimerWheel
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.grpc.http2_calls import GrpcConnection
+from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.port.port import Port, PortLimits
+from etcdpy.api.rpc.port.timer_wheel import TimerWheel
+from etcdpy.net.http2 import PREFACE, Engine, Limits
+from etcdpy.net.http2.hpack import Decoder, encode_static
 from etcdpy.server.scheduler import Scheduler
 from tests.http2 import wire
 from tests.rpc.clocks import FakeClock
@@ -20,8 +20,8 @@ from tests.rpc.clocks import FakeClock
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from etcdpy.http1.server import HttpServer
-    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.net.http1.server import HttpServer
 
 PATH = "/test.Service/Method"
 RECEIVE_BYTES_MAX = 100_000

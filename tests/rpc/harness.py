@@ -13,20 +13,20 @@ from typing import TYPE_CHECKING, Any
 
 from grpc import aio
 
-from etcdpy.http1.listening import close_listeners
-from etcdpy.http2 import Limits
-from etcdpy.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.rpc.port.connection import Connection, ServedProtocols
-from etcdpy.rpc.port.port import Port, PortLimits
-from etcdpy.rpc.port.timer_wheel import TimerWheel
-from etcdpy.rpc.services import Health, make_router
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.port.connection import Connection, ServedProtocols
+from etcdpy.api.rpc.port.port import Port, PortLimits
+from etcdpy.api.rpc.port.timer_wheel import TimerWheel
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.net.http1.listening import close_listeners
+from etcdpy.net.http2 import Limits
 from tests.rpc.grpc_wire import NO_HTTP
 from tests.support.grpcio_adapter import make_server
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
 
-    from etcdpy.rpc.grpc.router import Router
+    from etcdpy.api.rpc.grpc.router import Router
     from tests.rpc.fakes import FakeMember
 
 RECEIVE_BYTES_MAX = 2 * 1024 * 1024

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import uvloop
 
-from etcdpy.cluster.urls import Url
-from etcdpy.cluster.version import Version
+from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.config.settings import Config
-from etcdpy.http2 import PREFACE
-from etcdpy.http2.hpack import Decoder
-from etcdpy.rpc.port.member_port import member_listeners
+from etcdpy.net.http2 import PREFACE
+from etcdpy.net.http2.hpack import Decoder
+from etcdpy.state.cluster.urls import Url
+from etcdpy.state.cluster.version import Version
 from tests.http2 import wire
 from tests.rpc.fakes import FakeMember
 from tests.rpc.grpc_wire import MemoryClient, StreamResponse, pack_message, unpack_messages
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
     from pathlib import Path
 
-    from etcdpy.rpc.port.listeners import Listeners
-    from etcdpy.rpc.port.port import PortLimits
+    from etcdpy.api.rpc.port.listeners import Listeners
+    from etcdpy.api.rpc.port.port import PortLimits
 
 # A test that runs longer hangs.
 TIMEOUT_S = 60.0

@@ -11,10 +11,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from etcdpy.http2 import ErrorCode
-from etcdpy.metrics import exposition
-from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.backpressure import (
+from etcdpy.api.rpc.grpc.backpressure import (
     NARROW_WINDOW_BYTES,
     REQUEST_TOO_SLOW,
     STALL_S,
@@ -23,9 +20,12 @@ from etcdpy.rpc.grpc.backpressure import (
     Client,
     Need,
 )
-from etcdpy.rpc.port.connection import TURN_WRITE_BYTES_MAX
-from etcdpy.rpc.port.listeners import FIRST_WINDOW_BYTES
-from etcdpy.rpc.port.overload_report import Reason
+from etcdpy.api.rpc.port.connection import TURN_WRITE_BYTES_MAX
+from etcdpy.api.rpc.port.listeners import FIRST_WINDOW_BYTES
+from etcdpy.api.rpc.port.overload_report import Reason
+from etcdpy.foundation.metrics import exposition
+from etcdpy.net.http2 import ErrorCode
+from etcdpy.proto import rpc_pb2 as pb
 from tests.http2 import wire
 from tests.rpc.grpc_wire import pack_message
 from tests.rpc.harness import run_async

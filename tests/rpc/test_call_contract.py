@@ -1,4 +1,4 @@
-"""The rules of `etcdpy.rpc.grpc.call`, checked on our server and on grpcio's."""
+"""The rules of `etcdpy.api.rpc.grpc.call`, checked on our server and on grpcio's."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.rpc.grpc.errors import Code, RpcError
-from etcdpy.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.grpc.router import Kind, Method, Router
 from tests.rpc.fakes import FakeMember
 from tests.rpc.harness import RECEIVE_BYTES_MAX, Client, run_async, serving
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.call import Call
 
 pytestmark = pytest.mark.usefixtures("transport")
 

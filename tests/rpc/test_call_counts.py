@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 import pytest
 from google.protobuf.message import DecodeError
 
-from etcdpy.rpc.grpc.call_metrics import OTHER_VERSION, VERSIONS_MAX, CallMetrics
-from etcdpy.rpc.grpc.errors import Code, RpcError
-from etcdpy.rpc.grpc.router import Kind, Method, Router
-from etcdpy.rpc.port.port import REQUEST_BYTES_MIN
+from etcdpy.api.rpc.grpc.call_metrics import OTHER_VERSION, VERSIONS_MAX, CallMetrics
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.port.port import REQUEST_BYTES_MIN
 from tests.rpc.grpc_wire import MemoryClient, NoMember, pack_message, router_of
 
 if TYPE_CHECKING:
-    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.call import Call
 
 PATH = "/test.Service/Method"
 VERSION = ("client-api-version", "3.5")

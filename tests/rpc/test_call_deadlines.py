@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.rpc.port.timer_wheel import SLOT_S, SLOTS, TimerWheel
+from etcdpy.api.rpc.port.timer_wheel import SLOT_S, SLOTS, TimerWheel
 from tests.rpc.clocks import FakeClock
 from tests.support.groups import examples
 

@@ -7,17 +7,17 @@ from collections import Counter
 import pytest
 from google.protobuf.message import DecodeError
 
+from etcdpy.api.rpc.grpc.request_decoding import REWRITTEN_FIELDS_MAX, decode_request
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
-from etcdpy.proxy.grpc.namespace import Namespace
-from etcdpy.rpc.grpc.request_decoding import REWRITTEN_FIELDS_MAX, decode_request
-from etcdpy.rpc.services import Health, make_router
+from etcdpy.proto.wire.protobuf import encode_field
 from etcdpy.server.apply.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
 from etcdpy.server.apply.requests import encode_request, kind_of
-from etcdpy.wire.protobuf import encode_field
 from tests.rpc.fakes import RecordingCall
 from tests.server.three_members import LEASE, ThreeMembers
 from tests.support.unusual_encodings import LOGGED_PATHS, WRITE_PATHS, UnusualEncoder, is_canonical

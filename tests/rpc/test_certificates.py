@@ -12,8 +12,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from etcdpy.tls.certificates import BadCertificate, make_self_signed
-from etcdpy.tls.identity import RevocationLists, common_name, has_name
+from etcdpy.net.tls.certificates import BadCertificate, make_self_signed
+from etcdpy.net.tls.identity import RevocationLists, common_name, has_name
 from tests.support.pki import Authority, Identity
 
 if TYPE_CHECKING:

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.http2 import PREFACE, ErrorCode
+from etcdpy.api.rpc.port.connection import WRITE_BUFFER_BYTES, Connection
+from etcdpy.api.rpc.port.port import PortLimits
+from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX
+from etcdpy.net.http2 import PREFACE, ErrorCode
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.port.connection import WRITE_BUFFER_BYTES, Connection
-from etcdpy.rpc.port.port import PortLimits
-from etcdpy.rpc.services.watch import PENDING_BYTES_MAX
 from tests.http2 import wire
 from tests.rpc.grpc_wire import MemoryClient, pack_message
 from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from etcdpy.rpc.port.listeners import Listeners
+    from etcdpy.api.rpc.port.listeners import Listeners
     from tests.rpc.fakes import FakeMember
 
 pytestmark = pytest.mark.lengthy

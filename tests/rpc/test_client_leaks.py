@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.http1.connection import ServerConnection
-from etcdpy.http2 import Engine
-from etcdpy.mvcc.watch import Watcher
+from etcdpy.api.rpc.grpc.http2_calls import GrpcConnection, Http2Call
+from etcdpy.api.rpc.grpc.http2_requests import Http2Request
+from etcdpy.api.rpc.port.connection import Connection
+from etcdpy.api.rpc.port.tls_transport import TlsTransport
+from etcdpy.api.rpc.services.watch import WatchStream
+from etcdpy.net.http1.connection import ServerConnection
+from etcdpy.net.http2 import Engine
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.http2_calls import GrpcConnection, Http2Call
-from etcdpy.rpc.grpc.http2_requests import Http2Request
-from etcdpy.rpc.port.connection import Connection
-from etcdpy.rpc.port.tls_transport import TlsTransport
-from etcdpy.rpc.services.watch import WatchStream
+from etcdpy.state.mvcc.watch import Watcher
 from tests.http2 import wire
 from tests.rpc.grpc_wire import pack_message
 from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
 
-    from etcdpy.rpc.port.listeners import Listeners
+    from etcdpy.api.rpc.port.listeners import Listeners
     from tests.rpc.fakes import FakeMember
 
 pytestmark = pytest.mark.lengthy

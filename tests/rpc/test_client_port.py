@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.cluster.urls import Url
-from etcdpy.http1.limits import HttpLimits
-from etcdpy.http2 import PREFACE, ErrorCode
-from etcdpy.rpc.port.port import PortLimits
+from etcdpy.api.rpc.port.port import PortLimits
+from etcdpy.net.http1.limits import HttpLimits
+from etcdpy.net.http2 import PREFACE, ErrorCode
+from etcdpy.state.cluster.urls import Url
 from tests.http2 import wire
 from tests.rpc.listening import (
     TIMEOUT_S,
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 GET_VERSION = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
 GET_HEALTH = b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n"
-STOP_GRACE_S = "etcdpy.rpc.port.listeners.STOP_GRACE_S"
+STOP_GRACE_S = "etcdpy.api.rpc.port.listeners.STOP_GRACE_S"
 
 
 @pytest.fixture

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.cluster.urls import Url
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.port.port import PortLimits
+from etcdpy.api.rpc.port.tls import ServerTls
+from etcdpy.api.rpc.port.tls_transport import REJECTIONS_LOGGED_PER_S
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import CIPHER_SUITES
+from etcdpy.net.tls.settings import OPENSSL_NAMES, SUITES_OF_TLS13, BadTls
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.errors import Code, RpcError
-from etcdpy.rpc.port.port import PortLimits
-from etcdpy.rpc.port.tls import ServerTls
-from etcdpy.rpc.port.tls_transport import REJECTIONS_LOGGED_PER_S
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
-from etcdpy.tls.settings import OPENSSL_NAMES, SUITES_OF_TLS13, BadTls
 from tests.http2 import wire
 from tests.rpc.grpc_wire import pack_message
 from tests.rpc.listening import (
@@ -491,7 +491,7 @@ def server_name(url: str) -> str:
     """Return the common name of the server's certificate."""
     _, _, number = url.rpartition(":")
     pem = ssl.get_server_certificate(("127.0.0.1", int(number)))
-    from etcdpy.tls.identity import common_name
+    from etcdpy.net.tls.identity import common_name
 
     return common_name(ssl.PEM_cert_to_DER_cert(pem))
 

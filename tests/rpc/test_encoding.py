@@ -5,6 +5,13 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.api.rpc.grpc.response_encoding import (
+    HeaderEncoder,
+    encode_range,
+    encode_stream_chunk,
+    range_tail,
+    single_key,
+)
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
     LeaseLeasesResponse,
@@ -12,13 +19,6 @@ from etcdpy.proto.rpc_pb2 import (
     RangeResponse,
     RangeStreamResponse,
     ResponseHeader,
-)
-from etcdpy.rpc.grpc.response_encoding import (
-    HeaderEncoder,
-    encode_range,
-    encode_stream_chunk,
-    range_tail,
-    single_key,
 )
 from tests.support.groups import examples
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy import auth
-from etcdpy.cluster.membership import MembershipError
-from etcdpy.lease import LeaseError, LeaseExpired
-from etcdpy.mvcc import Compacted, MvccError
+from etcdpy.api.rpc.grpc.errors import FAULTS, TABLE, Code, RpcError, to_rpc_error
 from etcdpy.proto.rpc_pb2 import PutRequest
-from etcdpy.rpc.grpc.errors import FAULTS, TABLE, Code, RpcError, to_rpc_error
 from etcdpy.server import errors
+from etcdpy.state import auth
+from etcdpy.state.cluster.membership import MembershipError
+from etcdpy.state.lease import LeaseError, LeaseExpired
+from etcdpy.state.mvcc import Compacted, MvccError
 from tests.rpc.fakes import FakeMember
 from tests.rpc.harness import run_async, serving_member
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.rpc.port.connection import FlushQueue
+from etcdpy.api.rpc.port.connection import FlushQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable

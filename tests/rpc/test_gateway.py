@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.auth import InvalidAuthToken
+from etcdpy.api.rpc.grpc.call_metrics import CallCounts
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.http.gateway import HTTP_STATUS, VALUES_MAX, Gateway, metadata_of
+from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.api.rpc.http.gateway_routes import ROUTES
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.api.rpc.services.lease import QUEUED_RENEWALS_MAX
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.rpc.grpc.call_metrics import CallCounts
-from etcdpy.rpc.grpc.errors import Code, RpcError
-from etcdpy.rpc.http.gateway import HTTP_STATUS, VALUES_MAX, Gateway, metadata_of
-from etcdpy.rpc.http.gateway_call import GatewayCall
-from etcdpy.rpc.http.gateway_routes import ROUTES
-from etcdpy.rpc.services import Health, make_router
-from etcdpy.rpc.services.lease import QUEUED_RENEWALS_MAX
 from etcdpy.server.errors import NotSupported
+from etcdpy.state.auth import InvalidAuthToken
 from tests.rpc.fakes import FakeMember, FakeSnapshot
 from tests.rpc.listening import Peer, client_port, on_both_loops, port_member
 from tests.support.waiting import wait_until
@@ -119,9 +119,9 @@ async def test_large_range_is_read_and_encoded_in_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Other clients are served between the steps."""
-    monkeypatch.setattr("etcdpy.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
-    monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 7)
-    monkeypatch.setattr("etcdpy.rpc.http.gateway.SLICE_S", 0.0)
+    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
+    monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 7)
+    monkeypatch.setattr("etcdpy.api.rpc.http.gateway.SLICE_S", 0.0)
     member = port_member()
     for number in range(100):
         member.write(b"k%03d" % number, bytes(1000))
@@ -326,7 +326,7 @@ async def test_each_message_of_a_stream_is_a_chunk(tmp_path: Path) -> None:
 
 @on_both_loops
 async def test_message_that_is_encoded_in_slices_is_a_chunk(tmp_path, monkeypatch):
-    monkeypatch.setattr("etcdpy.rpc.http.gateway.SLICE_S", 0.0)
+    monkeypatch.setattr("etcdpy.api.rpc.http.gateway.SLICE_S", 0.0)
     member = port_member()
     async with client_port(tmp_path, member=member) as listeners:
         peer = await HttpPeer.connect(listeners.urls[0])

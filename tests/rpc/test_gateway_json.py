@@ -11,10 +11,7 @@ from google.protobuf import json_format
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
-from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import Event, KeyValue
-from etcdpy.rpc.http.gateway_json import (
+from etcdpy.api.rpc.http.gateway_json import (
     STEP_BYTES,
     JsonSplitter,
     MalformedJson,
@@ -22,6 +19,9 @@ from etcdpy.rpc.http.gateway_json import (
     encode,
     encode_in_steps,
 )
+from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import Event, KeyValue
 from tests.support.groups import examples
 
 if TYPE_CHECKING:

@@ -9,16 +9,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.http2 import ErrorCode, Limits
-from etcdpy.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES
-from etcdpy.rpc.grpc.request_headers import parse_timeout
-from etcdpy.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES
+from etcdpy.api.rpc.grpc.request_headers import parse_timeout
+from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.net.http2 import ErrorCode, Limits
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, RECEIVE_BYTES_MAX, MemoryClient, pack_message, router_of
 from tests.support.groups import examples
 
 if TYPE_CHECKING:
-    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.call import Call
 
 GZIP = ("grpc-encoding", "gzip")
 

@@ -15,15 +15,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.api.rpc import services
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.grpc.http2_calls import BATCH_BYTES, LARGE_REPLY_BYTES
+from etcdpy.api.rpc.grpc.request_headers import STATUS_MESSAGE_BYTES_MAX, percent_encode
+from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.port.listeners import http2_limits
 from etcdpy.config.settings import Config
-from etcdpy.http2 import ErrorCode, Limits
-from etcdpy.rpc import services
-from etcdpy.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.rpc.grpc.errors import Code, RpcError
-from etcdpy.rpc.grpc.http2_calls import BATCH_BYTES, LARGE_REPLY_BYTES
-from etcdpy.rpc.grpc.request_headers import STATUS_MESSAGE_BYTES_MAX, percent_encode
-from etcdpy.rpc.grpc.router import Kind, Method, Router
-from etcdpy.rpc.port.listeners import http2_limits
+from etcdpy.net.http2 import ErrorCode, Limits
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, WINDOW_DEFAULT, MemoryClient, NoMember, pack_message, router_of
 from tests.support.groups import examples
@@ -31,7 +31,7 @@ from tests.support.groups import examples
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.call import Call
 
 MIB = 1024 * 1024
 
@@ -179,7 +179,7 @@ def test_too_long_response_fails_only_its_call(
     stream: MemoryClient, service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Writes are answered while the member applies them. An exception there would stop the member."""
-    monkeypatch.setattr("etcdpy.rpc.grpc.http2_calls.REPLY_BYTES_MAX", LARGE_REPLY_BYTES)
+    monkeypatch.setattr("etcdpy.api.rpc.grpc.http2_calls.REPLY_BYTES_MAX", LARGE_REPLY_BYTES)
     service.call.reply(bytes(LARGE_REPLY_BYTES + 1))
     stream.flush()
     code, text = stream.response(1).status
@@ -613,7 +613,7 @@ def test_more_calls_than_allowed_are_refused(service: Service) -> None:
 
 def test_http2_call_has_no_further_public_methods() -> None:
     """Services must use only methods of `Call`, because other implementations have no more."""
-    from etcdpy.rpc.grpc.http2_calls import Http2Call
+    from etcdpy.api.rpc.grpc.http2_calls import Http2Call
 
     names = {name for name, _ in inspect.getmembers(Http2Call) if not name.startswith("_")}
     internal = {

@@ -6,10 +6,10 @@ import json
 import pytest
 
 from etcdpy import embed
+from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.port.listeners import HELD_BYTES_MIN
 from etcdpy.client import AsyncClient
 from etcdpy.config.settings import Config
-from etcdpy.rpc.grpc.router import Kind
-from etcdpy.rpc.port.listeners import HELD_BYTES_MIN
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, pack_message, router_of
 from tests.rpc.harness import listening, make_port

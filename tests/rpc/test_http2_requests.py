@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.http1.messages import Response
-from etcdpy.http1.server import HttpServer
-from etcdpy.http2 import ErrorCode, Limits
-from etcdpy.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.rpc.grpc.http2_requests import BUFFERED_BYTES
-from etcdpy.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.grpc.http2_requests import BUFFERED_BYTES
+from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.server import HttpServer
+from etcdpy.net.http2 import ErrorCode, Limits
 from tests.http2 import wire
 from tests.rpc.grpc_wire import MemoryClient, StreamResponse, router_of
 from tests.rpc.harness import run_async
 
 if TYPE_CHECKING:
-    from etcdpy.http1.messages import Handler, Request
+    from etcdpy.net.http1.messages import Handler, Request
 
 
 async def run_handlers() -> None:

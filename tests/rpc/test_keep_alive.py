@@ -6,13 +6,13 @@ import gc
 
 import pytest
 
-from etcdpy.http2 import ErrorCode, Limits
-from etcdpy.lease import LeaseNotFound
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.api.rpc.services.lease import PENDING_BYTES_MAX, QUEUED_RENEWALS_MAX
+from etcdpy.net.http2 import ErrorCode, Limits
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.rpc.services import Health, make_router
-from etcdpy.rpc.services.lease import PENDING_BYTES_MAX, QUEUED_RENEWALS_MAX
 from etcdpy.server.proposals import Result
+from etcdpy.state.lease import LeaseNotFound
 from tests.http2 import wire
 from tests.rpc.fakes import FakeMember
 from tests.rpc.grpc_wire import MemoryClient, StreamResponse, pack_message

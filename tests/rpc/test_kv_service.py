@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from etcdpy.api.rpc.services.kv import KV
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.services.kv import KV
 from etcdpy.server.errors import LeaderChanged
 from tests.rpc.fakes import FakeConfig, FakeMember, RecordingCall, read_range
 from tests.rpc.harness import CallFailed, run_async, serving_member
@@ -71,7 +71,7 @@ async def test_linearizable_range_waits_and_returns_later_writes() -> None:
     member = FakeMember()
     member.delays_responses = True
     linearizable_call = RecordingCall(RANGE)
-    from etcdpy.rpc.services.kv import KV
+    from etcdpy.api.rpc.services.kv import KV
 
     service = KV(member)
     service.range(linearizable_call, pb.RangeRequest(key=b"a").SerializeToString())
@@ -374,8 +374,8 @@ async def test_cancelled_range_stream_does_not_delay_compaction() -> None:
 @pytest.fixture
 def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat responses with more than ten keys as large."""
-    monkeypatch.setattr("etcdpy.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
-    monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 7)
+    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
+    monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 7)
 
 
 @pytest.mark.patches

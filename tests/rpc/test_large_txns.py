@@ -9,15 +9,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from etcdpy.backend import Backend
-from etcdpy.lease import Lessor
-from etcdpy.mvcc import Compacted, FutureRevision, Store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.server.apply.compares import RangeCompares
 from etcdpy.server.apply.request_checks import check_txn
 from etcdpy.server.apply.txn import read_txn
 from etcdpy.server.errors import KeyNotFound, ServerError
+from etcdpy.state.lease import Lessor
+from etcdpy.state.mvcc import Compacted, FutureRevision, Store
+from etcdpy.storage.backend import Backend
 from tests.rpc.fakes import FakeMember, ModelStore, read_range
 from tests.rpc.harness import run_async, serving_member
 from tests.rpc.test_txn import NullBackend, delete, get, nested, put
@@ -79,8 +79,8 @@ txns = st.builds(
 @pytest.fixture
 def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Read in steps of four rows, and collect no more than forty keys of a response."""
-    monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 4)
-    monkeypatch.setattr("etcdpy.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 40)
+    monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 4)
+    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 40)
 
 
 @pytest.fixture

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.http2 import ErrorCode
-from etcdpy.memory import memory_bytes
-from etcdpy.rpc.grpc.errors import RpcError
-from etcdpy.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES
-from etcdpy.rpc.grpc.message_reader import STEP_INPUT_BYTES, STEP_OUTPUT_BYTES, MessageReader
-from etcdpy.rpc.grpc.router import Kind
-from etcdpy.rpc.port.connection import TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX
-from etcdpy.rpc.port.tls_transport import EMPTY_RECORDS_MAX
+from etcdpy.api.rpc.grpc.errors import RpcError
+from etcdpy.api.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES
+from etcdpy.api.rpc.grpc.message_reader import STEP_INPUT_BYTES, STEP_OUTPUT_BYTES, MessageReader
+from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.port.connection import TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX
+from etcdpy.api.rpc.port.tls_transport import EMPTY_RECORDS_MAX
+from etcdpy.foundation.memory import memory_bytes
+from etcdpy.net.http2 import ErrorCode
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, MemoryClient, pack_message, router_of
 from tests.rpc.harness import listening, make_port
@@ -28,7 +28,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.call import Call
 
 MIB = 1024 * 1024
 

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.proto import election_pb2 as el
 from etcdpy.proto import lock_pb2 as lk
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.services import Health, make_router
-from etcdpy.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.server.errors import NoSpace
 from etcdpy.server.scheduler import Scheduler
 from tests.rpc.fakes import FakeMember, RecordingCall

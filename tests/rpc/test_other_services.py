@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
-from etcdpy.cluster.membership import MemberNotFound
-from etcdpy.lease import NotPrimary
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.api.rpc.services.auth import PROPOSED
+from etcdpy.api.rpc.services.lease import QUEUED_RENEWALS_MAX, RUNNING_RENEWALS_MAX, Lease
+from etcdpy.api.rpc.services.maintenance import SNAPSHOT_PENDING_BYTES_MAX, Maintenance
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.health_pb2 import (
     HealthCheckRequest,
@@ -17,11 +19,9 @@ from etcdpy.proto.health_pb2 import (
     HealthListRequest,
     HealthListResponse,
 )
-from etcdpy.rpc.services import Health, make_router
-from etcdpy.rpc.services.auth import PROPOSED
-from etcdpy.rpc.services.lease import QUEUED_RENEWALS_MAX, RUNNING_RENEWALS_MAX, Lease
-from etcdpy.rpc.services.maintenance import SNAPSHOT_PENDING_BYTES_MAX, Maintenance
 from etcdpy.server.errors import LearnerNotReady, NotLeader, NotSupported
+from etcdpy.state.cluster.membership import MemberNotFound
+from etcdpy.state.lease import NotPrimary
 from tests.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall
 from tests.rpc.harness import CallFailed, run_async, serving, serving_member
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.backend import Backend
-from etcdpy.mvcc import Compacted, FutureRevision, Store
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import Compacted, FutureRevision, Store
+from etcdpy.storage.backend import Backend
 from tests.rpc.fakes import ModelStore, RangeContent, read_range
 
 if TYPE_CHECKING:

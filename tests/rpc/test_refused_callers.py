@@ -6,9 +6,9 @@ from unittest.mock import patch
 
 import pytest
 
+from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto import election_pb2, lock_pb2, overload_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.services import Health, make_router
 from etcdpy.server.space import volumes
 from tests.rpc.fakes import RecordingCall
 from tests.server.space_cluster import SpaceCluster

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from etcdpy.api.rpc.grpc.router import LEADERLESS_CHECKS_MAX, Kind, Router
+from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto.rpc_pb2 import PutRequest, RangeRequest, StatusRequest
-from etcdpy.rpc.grpc.router import LEADERLESS_CHECKS_MAX, Kind, Router
-from etcdpy.rpc.services import Health, make_router
 from tests.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall
 
 NOT_CAPABLE = "etcdserver: not capable"

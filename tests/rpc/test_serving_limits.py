@@ -6,9 +6,9 @@ import resource
 
 import pytest
 
+from etcdpy.api.rpc.port import listeners
+from etcdpy.config.process import raise_descriptor_limit
 from etcdpy.config.settings import Config
-from etcdpy.process import raise_descriptor_limit
-from etcdpy.rpc.port import listeners
 from etcdpy.server.descriptors import client_connections_max, peer_connections_max
 
 

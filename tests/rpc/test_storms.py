@@ -12,12 +12,12 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from etcdpy import embed
-from etcdpy.auth import passwords
+from etcdpy.api.rpc.port import tls_transport
 from etcdpy.config.settings import Config
+from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.port import tls_transport
 from etcdpy.server.scheduler import Scheduler
-from etcdpy.tls.contexts import ReloadingContext
+from etcdpy.state.auth import passwords
 from tests.http2 import wire
 from tests.rpc.listening import GrpcPeer, Peer, client_port, on_both_loops, port_member, run_on
 from tests.support.pki import Authority

@@ -6,9 +6,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.backend import Backend
-from etcdpy.lease import LeaseNotFound, Lessor
-from etcdpy.mvcc import Compacted, FutureRevision, Store
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
     Compare,
@@ -23,6 +20,9 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.server.apply.txn import apply_put, read_txn
 from etcdpy.server.errors import KeyNotFound
+from etcdpy.state.lease import LeaseNotFound, Lessor
+from etcdpy.state.mvcc import Compacted, FutureRevision, Store
+from etcdpy.storage.backend import Backend
 from tests.rpc.fakes import ModelStore
 from tests.support.applying import apply_delete_range, apply_txn
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from etcdpy.mvcc import records
-from etcdpy.mvcc.watch_events import encode_event, join_fields
+from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, Watch, fragments
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-from etcdpy.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, Watch, fragments
+from etcdpy.state.mvcc import records
+from etcdpy.state.mvcc.watch_events import encode_event, join_fields
 from tests.rpc.fakes import FakeConfig, FakeMember, RecordingCall
 from tests.rpc.harness import run_async, serving_member
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
-from etcdpy.logs.logger import Logger
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import ThreeMembers
 

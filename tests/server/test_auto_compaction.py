@@ -1,8 +1,8 @@
 """Automatic compaction: when it is due, and to which revision."""
 
-from etcdpy.logs.logger import Logger
-from etcdpy.mvcc.errors import Compacted
+from etcdpy.config.logs.logger import Logger
 from etcdpy.server.background.auto_compaction import AutoCompactor
+from etcdpy.state.mvcc.errors import Compacted
 
 
 def test_periodic_mode_compacts_to_the_revision_of_a_period_ago() -> None:

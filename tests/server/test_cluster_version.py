@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from etcdpy.cluster.version import Version
 from etcdpy.server.background.cluster_version import CHECK_INTERVAL_S, VersionMonitor
+from etcdpy.state.cluster.version import Version
 
 
 class OneMember:

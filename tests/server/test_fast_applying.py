@@ -8,11 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.auth import AuthInfo
-from etcdpy.auth.tokens import NoTokens
-from etcdpy.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.api.v2.extension import V2Extension
 from etcdpy.config.settings import Config
-from etcdpy.mvcc.records import encode_revision
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
@@ -20,7 +17,10 @@ from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import build_state
-from etcdpy.v2.extension import V2Extension
+from etcdpy.state.auth import AuthInfo
+from etcdpy.state.auth.tokens import NoTokens
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 
 KINDS = {pb.PutRequest: "put", pb.DeleteRangeRequest: "delete_range", pb.TxnRequest: "txn"}
 KEYS = (b"a", b"b", b"c" * 600)

@@ -9,10 +9,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from etcdpy.auth import NO_USER
-from etcdpy.backend import Backend
-from etcdpy.lease import LeaseNotFound, Lessor
-from etcdpy.mvcc import Store
 from etcdpy.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from etcdpy.server.apply.fast_requests import (
     COMPARES_MAX,
@@ -29,6 +25,10 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only
 from etcdpy.server.apply.txn import apply_put
 from etcdpy.server.errors import KeyNotFound, ServerError
+from etcdpy.state.auth import NO_USER
+from etcdpy.state.lease import LeaseNotFound, Lessor
+from etcdpy.state.mvcc import Store
+from etcdpy.storage.backend import Backend
 from tests.support.applying import apply_txn, as_message, without_empty_unions
 
 if TYPE_CHECKING:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from etcdpy.cluster.member import ChangeContext, Member, encode_context
-from etcdpy.cluster.membership import Membership
 from etcdpy.proto.raft_pb2 import Entry as WireEntry
 from etcdpy.proto.raft_pb2 import HardState as WireHardState
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, EntryType
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
+from etcdpy.state.cluster.member import ChangeContext, Member, encode_context
+from etcdpy.state.cluster.membership import Membership
 from tests.support.memory_buckets import MemoryBuckets
 
 TERM = 4

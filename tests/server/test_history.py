@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.logs.logger import Logger
+from etcdpy.config.logs.logger import Logger
 from etcdpy.raft.codec import encode_entry
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.history import HISTORY_NAME, NO_HISTORY, REPEAT_S, History

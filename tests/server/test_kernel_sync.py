@@ -14,7 +14,7 @@ import pytest
 from etcdpy.proto.raft_pb2 import Entry, EntryType
 from etcdpy.server.disk.kernel_sync import KernelSync, open_kernel_sync
 from etcdpy.server.disk.log_writer import INLINE_BYTES_MAX, SHARED_ENTRIES_MIN, LogWrite, LogWriter
-from etcdpy.wal import Log, LogFailed, SnapshotRecord
+from etcdpy.storage.wal import Log, LogFailed, SnapshotRecord
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

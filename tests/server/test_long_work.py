@@ -10,9 +10,9 @@ import pytest
 
 from etcdpy import embed
 from etcdpy.client import AsyncClient
-from etcdpy.mvcc import Compacted, Store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction import COMPACTION_HOLD_S_MAX
+from etcdpy.state.mvcc import Compacted, Store
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:

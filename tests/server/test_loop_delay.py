@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.logs.logger import Level, Logger
-from etcdpy.metrics.exposition import exposition
+from etcdpy.config.logs.logger import Level, Logger
+from etcdpy.foundation.metrics.exposition import exposition
 from etcdpy.server.report.metrics import member_families
 from tests.server.three_members import ThreeMembers
 from tests.support.scrape import parse

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from etcdpy.api.rpc.services.lease import Lease
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.services.lease import Lease
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.scheduler import Scheduler

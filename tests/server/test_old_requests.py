@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from google.protobuf.message import DecodeError
 
-from etcdpy.auth import NO_USER
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from etcdpy.server.apply.requests import decode_entry, encode_request
+from etcdpy.state.auth import NO_USER
 
 
 def go_request(method: str, path: str, value: str) -> bytes:

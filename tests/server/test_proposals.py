@@ -2,9 +2,9 @@
 
 import pytest
 
+from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.server.errors import Stopped, Timeout
 from etcdpy.server.proposals import PendingProposal, PendingProposals, RequestIds, Result
-from etcdpy.wire.protobuf import encode_varint
 
 
 def proposal(data: bytes, started: float, answers: list[Result]) -> PendingProposal:

@@ -1,9 +1,9 @@
 """The space quota estimates sizes as etcd does and refuses requests that do not fit."""
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT, Quota, estimate_size
-from etcdpy.wire.protobuf import encode_varint
 
 
 def test_sizes_are_estimated_as_in_etcd() -> None:

@@ -11,13 +11,13 @@ from google.protobuf.message_factory import GetMessageClass
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.auth import NO_USER, AuthInfo
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
+from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut, SimpleTxn
 from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.requests import decode_entry, encode_request
-from etcdpy.wire.protobuf import encode_varint
+from etcdpy.state.auth import NO_USER, AuthInfo
 from tests.support.applying import as_message, without_empty_unions
 from tests.support.groups import examples
 from tests.support.nested_txns import nested_put

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.backend import BackendFull
-from etcdpy.backend.tally import record_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.errors import NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.reports import SpaceReport
+from etcdpy.storage.backend import BackendFull
+from etcdpy.storage.backend.tally import record_bytes
 from tests.server.space_cluster import SpaceCluster, count, logged
 
 pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk

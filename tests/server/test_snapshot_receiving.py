@@ -10,15 +10,15 @@ from contextlib import suppress
 
 import pytest
 
-from etcdpy import bolt
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.volume import Volume
-from etcdpy.mvcc.records import encode_revision
-from etcdpy.peer.snapshot_uploads import SnapshotUploads
+from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, incoming
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.volume import Volume
 from tests.support.inprocess import cluster, isolate, leader_of, put, run
 from tests.support.waiting import wait_until
 

@@ -7,14 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy import bolt
-from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
+from etcdpy.api.rpc.grpc.errors import Code
+from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.client import EtcdError, prefix
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.rpc.grpc.errors import Code
-from etcdpy.rpc.services.maintenance import Maintenance
 from etcdpy.server.errors import Stopped, TooManyRequests
 from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending, stream
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
 from tests.rpc.fakes import RecordingCall
 from tests.server.test_long_work import result_of, with_member
 from tests.support.waiting import wait_until

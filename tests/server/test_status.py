@@ -11,9 +11,9 @@ import grpc
 import pytest
 
 from etcdpy import embed
-from etcdpy.cluster.version import Version
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.report.status import versions_json
+from etcdpy.state.cluster.version import Version
 from tests.support.client import UNARY
 
 

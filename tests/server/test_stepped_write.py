@@ -6,12 +6,12 @@ import random
 
 import pytest
 
-from etcdpy.backend import Backend, BackendCorrupt, Bucket
-from etcdpy.lease import LeaseNotFound, Lessor
-from etcdpy.mvcc import Store
-from etcdpy.mvcc.watch import WatchHub
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.stepped_write import SteppedWrite
+from etcdpy.state.lease import LeaseNotFound, Lessor
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 
 ROWS_MAX = 4
 LEASES = (7, -1)

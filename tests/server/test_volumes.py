@@ -6,14 +6,14 @@ from functools import partial
 
 import pytest
 
-from etcdpy.backend.errors import VolumeFull
-from etcdpy.backend.volume import Volume
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Message, MessageType, Snapshot
 from etcdpy.server.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.history_limit import HistoryLimit
 from etcdpy.server.space.own_alarm import Cause
+from etcdpy.storage.backend.errors import VolumeFull
+from etcdpy.storage.backend.volume import Volume
 from tests.server.space_cluster import SpaceCluster, count, logged
 from tests.server.three_members import TICK_S, disk
 

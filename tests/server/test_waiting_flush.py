@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 
 from etcdpy import embed
-from etcdpy.backend import backend as backend_module
-from etcdpy.backend.committer import write_batch
-from etcdpy.backend.errors import VolumeFull
 from etcdpy.client import AsyncClient, NoSpace, prefix
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.server.space import waiting_flush
-from etcdpy.wal import snapshot_files
+from etcdpy.storage.backend import backend as backend_module
+from etcdpy.storage.backend.committer import write_batch
+from etcdpy.storage.backend.errors import VolumeFull
+from etcdpy.storage.wal import snapshot_files
 from tests.server.test_long_work import result_of
 from tests.support.waiting import wait_until
 

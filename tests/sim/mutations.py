@@ -12,12 +12,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
-from etcdpy.http1 import client as http_client
-from etcdpy.lease import Lessor
-from etcdpy.lease.stalls import Stalls
-from etcdpy.mvcc import Store
-from etcdpy.mvcc.watch import WatchHub
-from etcdpy.peer.codec import MessageDecoder, MessageEncoder
+from etcdpy.api.peer.codec import MessageDecoder, MessageEncoder
+from etcdpy.net.http1 import client as http_client
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest
 from etcdpy.raft import election, leader
 from etcdpy.raft.log import Log
@@ -31,9 +27,13 @@ from etcdpy.server.errors import Timeout, TimeoutDueToLeaderFail
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.member import Member
+from etcdpy.state.lease import Lessor
+from etcdpy.state.lease.stalls import Stalls
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.storage.wal import Log as WalLog
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.simulator import Failed, Simulator
-from etcdpy.wal import Log as WalLog
 from tests.sim.run import size_of
 
 if TYPE_CHECKING:

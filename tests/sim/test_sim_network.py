@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from etcdpy.http1.client import HttpClient
+from etcdpy.net.http1.client import HttpClient
 from etcdpy.testing.simulation.clock import SimClock
 from etcdpy.testing.simulation.loop import Cpu, SimLoop
 from etcdpy.testing.simulation.network import Cut, SimNetwork

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
 from etcdpy.testing.simulation.clock import SimClock
 from etcdpy.testing.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk

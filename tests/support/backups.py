@@ -4,8 +4,8 @@ import io
 import random
 from functools import cache
 
-from etcdpy.bolt import write_snapshot
-from etcdpy.mvcc.records import encode_key_value, encode_revision
+from etcdpy.state.mvcc.records import encode_key_value, encode_revision
+from etcdpy.storage.bolt import write_snapshot
 
 
 @cache

@@ -21,9 +21,9 @@ import grpc
 import etcdpy
 from etcdpy import embed
 from etcdpy.client import Client
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.cluster import Cluster
 from tests.support.waiting import wait_until

@@ -209,7 +209,7 @@ def start_comparison(
     """Start two servers of each kind, one for each program."""
     etcdctl = reference_program("etcdctl")
     script = Path(sys.executable).parent / "etcdpyctl"
-    etcdpyctl = (str(script),) if script.exists() else (sys.executable, "-m", "etcdpy.ctl.main")
+    etcdpyctl = (str(script),) if script.exists() else (sys.executable, "-m", "etcdpy.commands.ctl.main")
 
     def run_etcdctl(
         arguments: list[str], environment: dict[str, str], stdin: Path, out: Path, err: Path

@@ -68,10 +68,10 @@ def serve() -> None:
     """Run the commands that arrive on standard input."""
     import importlib
 
-    from etcdpy.ctl import main as ctl
+    from etcdpy.commands.ctl import main as ctl
 
     for module in MODULES:
-        importlib.import_module(f"etcdpy.ctl.{module}")
+        importlib.import_module(f"etcdpy.commands.ctl.{module}")
     for line in sys.stdin:
         command = json.loads(line)
         child = os.fork()

@@ -11,12 +11,12 @@ import dns.message
 import dns.rcode
 import dns.rrset
 
-from etcdpy.srv_records import DnsResolver
+from etcdpy.net.srv_records import DnsResolver
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from etcdpy.srv_records import Address
+    from etcdpy.net.srv_records import Address
 
 
 class DnsServer(asyncio.DatagramProtocol):

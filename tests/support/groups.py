@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.compilation import is_compiled
+from etcdpy.foundation.compilation import is_compiled
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator

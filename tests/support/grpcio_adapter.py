@@ -2,7 +2,7 @@
 
 One generic handler treats every call as a stream in both directions, because all kinds of calls are streams
 on the wire. One task reads its messages and another one writes them. This is slow but simple. It must behave
-as `etcdpy.rpc.grpc.call` describes, because tests compare the engine with it.
+as `etcdpy.api.rpc.grpc.call` describes, because tests compare the engine with it.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any
 import grpc
 from grpc import aio
 
-from etcdpy.rpc.grpc.call import WRITABLE_BYTES, Call
-from etcdpy.rpc.grpc.errors import CALLER_DEADLINE, Code, RpcError, message_too_large
-from etcdpy.rpc.grpc.router import Kind
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
+from etcdpy.api.rpc.grpc.errors import CALLER_DEADLINE, Code, RpcError, message_too_large
+from etcdpy.api.rpc.grpc.router import Kind
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.rpc.grpc.router import Method, Router
+    from etcdpy.api.rpc.grpc.router import Method, Router
 
 # grpcio accepts messages of any size, so that the adapter refuses large ones with etcd's error text.
 _NO_LIMIT = -1

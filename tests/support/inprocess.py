@@ -8,10 +8,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 from etcdpy import embed
-from etcdpy.cluster.urls import Url
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
-from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.waiting import wait_until
 

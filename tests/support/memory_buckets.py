@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.backend import Bucket
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

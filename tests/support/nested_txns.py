@@ -1,7 +1,7 @@
 """Serialized transactions that are nested deeper than protobuf can encode them."""
 
 from etcdpy.proto.rpc_pb2 import PutRequest
-from etcdpy.wire.protobuf import encode_varint
+from etcdpy.proto.wire.protobuf import encode_varint
 
 
 def nested_put(levels: int, key: bytes = b"deep", value: bytes = b"v") -> bytes:

@@ -90,7 +90,7 @@ def etcdpy_command() -> tuple[str, ...]:
 def ctl_command() -> tuple[str, ...]:
     """Return a tool that prepares or changes a cluster: etcdpyctl in the first group, otherwise etcdctl."""
     if is_in_first_group():
-        return (sys.executable, "-m", "etcdpy.ctl.main")
+        return (sys.executable, "-m", "etcdpy.commands.ctl.main")
     return (reference_program("etcdctl"),)
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.backend import Bucket
-from etcdpy.mvcc.key_index import DEPTH_BYTES, LEASED_BYTES, LIVE_BYTES, TOMBSTONE_BYTES
-from etcdpy.mvcc.records import REVISION_BYTES
+from etcdpy.state.mvcc.key_index import DEPTH_BYTES, LEASED_BYTES, LIVE_BYTES, TOMBSTONE_BYTES
+from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from etcdpy.http1.listening import close_listeners
+from etcdpy.net.http1.listening import close_listeners
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -12,7 +12,7 @@ from google.protobuf.descriptor import FieldDescriptor
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
-from etcdpy.wire.protobuf import encode_varint
+from etcdpy.proto.wire.protobuf import encode_varint
 
 VARINT, FIXED64, BYTES, START_GROUP, END_GROUP, FIXED32 = range(6)
 

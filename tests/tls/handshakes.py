@@ -3,11 +3,11 @@
 import contextlib
 import ssl
 
+from etcdpy.api.peer.tls import PeerTls
+from etcdpy.api.rpc.port.tls import ServerTls
 from etcdpy.config.settings import Config
-from etcdpy.peer.tls import PeerTls
-from etcdpy.rpc.port.tls import ServerTls
-from etcdpy.tls.files import read_key_pair
-from etcdpy.tls.openssl import load_key_pair
+from etcdpy.net.tls.files import read_key_pair
+from etcdpy.net.tls.openssl import load_key_pair
 from tests.rpc.listening import LogRecorder
 
 

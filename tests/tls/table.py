@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID as Use
 
-from etcdpy.tls.der import encode_element as element
-from etcdpy.tls.files import encode_pem
+from etcdpy.net.tls.der import encode_element as element
+from etcdpy.net.tls.files import encode_pem
 
 # TOLERATED: etcd refuses it, and etcdpy accepts it with a warning.
 ACCEPTED, TOLERATED, REFUSED = "accepted", "tolerated", "refused"

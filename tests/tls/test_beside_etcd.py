@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.external, pytest.mark.cluster]
 
 PLAIN, NAMELESS = "cfssl: ECDSA", "cert-manager: no subject"
 SAMPLE = ("cert-manager: P-521", "cfssl: the subject of its CA")
-ETCDPYCTL = (sys.executable, "-m", "etcdpy.ctl.main")
+ETCDPYCTL = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 # What grpcio accepts from a server, although etcd's client does not.
 ACCEPTED_BY_GRPCIO = {

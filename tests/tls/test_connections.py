@@ -16,12 +16,12 @@ from etcdpy.client import AsyncClient, Client, DeadlineExceeded, NotSent, Tls, U
 from etcdpy.client.etcdctl_settings import TlsOptions
 from etcdpy.client.routes import Routes
 from etcdpy.client.settings import Endpoint, Settings
-from etcdpy.commandline.errors import CommandError
-from etcdpy.ctl.client import load_tls
-from etcdpy.tls.contexts import ReloadingContext
-from etcdpy.tls.files import read_certificates
-from etcdpy.tls.settings import Setup
-from etcdpy.tls.tunnel import Tunnel
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.client import load_tls
+from etcdpy.net.tls.contexts import ReloadingContext
+from etcdpy.net.tls.files import read_certificates
+from etcdpy.net.tls.settings import Setup
+from etcdpy.net.tls.tunnel import Tunnel
 from tests.support.server import Server
 from tests.support.waiting import eventually
 from tests.tls import table
@@ -231,13 +231,13 @@ def test_another_process_cannot_use_the_tunnel(server):
 
 
 def test_other_systems_use_a_directory_or_name_the_form(server, monkeypatch):
-    monkeypatch.setattr("etcdpy.tls.tunnel.sys", type("System", (), {"platform": "darwin"}))
+    monkeypatch.setattr("etcdpy.net.tls.tunnel.sys", type("System", (), {"platform": "darwin"}))
     tunnel = open_tunnel(server, issue())
     directory = Path(tunnel.target.removeprefix("unix:")).parent
     assert directory.stat().st_mode & 0o777 == 0o700
     tunnel.close()
     eventually(lambda: not directory.exists())
-    monkeypatch.setattr("etcdpy.tls.tunnel.socket", type("Sockets", (), {"AF_INET": socket.AF_INET}))
+    monkeypatch.setattr("etcdpy.net.tls.tunnel.socket", type("Sockets", (), {"AF_INET": socket.AF_INET}))
     with pytest.raises(OSError, match="grpcio cannot use their form on this system"):
         open_tunnel(server, issue())
 

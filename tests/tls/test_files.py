@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.config.settings import Config
-from etcdpy.tls.files import certificates_pem, encode_pem, read_authorities, read_key_pair
-from etcdpy.tls.member_files import find_file_problems
-from etcdpy.tls.settings import BadTls
+from etcdpy.net.tls.files import certificates_pem, encode_pem, read_authorities, read_key_pair
+from etcdpy.net.tls.member_files import find_file_problems
+from etcdpy.net.tls.settings import BadTls
 from tests.support.pki import Authority
 from tests.tls import table
 

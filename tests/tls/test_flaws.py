@@ -8,11 +8,11 @@ import pytest
 from cryptography import x509
 
 from etcdpy.config.settings import Config
-from etcdpy.tls.contexts import ReloadingContext
-from etcdpy.tls.host_names import matches_host
-from etcdpy.tls.member_files import find_file_problems
-from etcdpy.tls.settings import BadTls
-from etcdpy.tls.setups import client_port_setup, peer_setups
+from etcdpy.net.tls.contexts import ReloadingContext
+from etcdpy.net.tls.host_names import matches_host
+from etcdpy.net.tls.member_files import find_file_problems
+from etcdpy.net.tls.settings import BadTls
+from etcdpy.net.tls.setups import client_port_setup, peer_setups
 from tests.tls import table, variants
 from tests.tls.handshakes import presenting
 from tests.tls.table import ACCEPTED, CERT_SIGN, CRL_SIGN, REFUSED, SIGN, TOLERATED, name

@@ -8,11 +8,11 @@ import subprocess
 
 import pytest
 
-from etcdpy.tls import der
-from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.identity import decode
-from etcdpy.tls.settings import Setup
-from etcdpy.tls.verifier import Verifier
+from etcdpy.net.tls import der
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.identity import decode
+from etcdpy.net.tls.settings import Setup
+from etcdpy.net.tls.verifier import Verifier
 from tests.support.programs import GO_MODULES, installed_program
 from tests.tls import variants
 

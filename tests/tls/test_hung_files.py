@@ -8,9 +8,9 @@ import pytest
 
 from etcdpy.client.routes import Routes, WatchedTls
 from etcdpy.client.settings import Settings
-from etcdpy.tls import watched_files
-from etcdpy.tls.contexts import ReloadingContext
-from etcdpy.tls.settings import BadTls, Setup
+from etcdpy.net.tls import watched_files
+from etcdpy.net.tls.contexts import ReloadingContext
+from etcdpy.net.tls.settings import BadTls, Setup
 from tests.support.waiting import eventually
 from tests.tls.handshakes import handshake
 from tests.tls.test_revocation import Chain, Port

@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdpy.commandline.errors import CommandError
-from etcdpy.commandline.parser import parse_flags
-from etcdpy.proxy import grpc_proxy
-from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.files import read_certificates
-from etcdpy.tls.identity import alternative_names, common_name
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.parser import parse_flags
+from etcdpy.commands.proxy import grpc_proxy
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.files import read_certificates
+from etcdpy.net.tls.identity import alternative_names, common_name
 from tests.rpc.listening import Peer, client_port, on_both_loops, port_member
 from tests.support.pki import Authority
 from tests.tls.handshakes import client_port_tls, handshake, peer_port_tls

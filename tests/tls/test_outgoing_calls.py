@@ -7,16 +7,16 @@ from types import SimpleNamespace
 import pytest
 from cryptography import x509
 
+from etcdpy.api.peer.discovery import Registry
+from etcdpy.api.rpc.grpc.errors import RpcError
 from etcdpy.client import AsyncClient, EtcdError
-from etcdpy.cluster.urls import Url
-from etcdpy.commandline.parser import parse_flags
+from etcdpy.commands.commandline.parser import parse_flags
+from etcdpy.commands.proxy import grpc_proxy
 from etcdpy.config.settings import Config
-from etcdpy.console.member_calls import MemberCalls
-from etcdpy.http1.client import HttpClient
-from etcdpy.join.cluster_api import ClusterApi
-from etcdpy.peer.discovery import Registry
-from etcdpy.proxy import grpc_proxy
-from etcdpy.rpc.grpc.errors import RpcError
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.operations.console.member_calls import MemberCalls
+from etcdpy.operations.join.cluster_api import ClusterApi
+from etcdpy.state.cluster.urls import Url
 from tests.peer.test_peer_tls import FakeLog
 from tests.tls import table
 from tests.tls.handshakes import presenting
@@ -102,9 +102,9 @@ def sends_data(call, case, directory, *, is_strict, log=None):
 @pytest.fixture(autouse=True)
 def without_probe_and_short_timeouts(monkeypatch):
     """`--join` first opens a connection without TLS, to see whether anything listens."""
-    monkeypatch.setattr("etcdpy.join.cluster_api._connect", lambda url: asyncio.sleep(0))
-    monkeypatch.setattr("etcdpy.join.cluster_api.LIST_TIMEOUT_S", 30)
-    monkeypatch.setattr("etcdpy.console.member_calls.STATUS_S", 30)
+    monkeypatch.setattr("etcdpy.operations.join.cluster_api._connect", lambda url: asyncio.sleep(0))
+    monkeypatch.setattr("etcdpy.operations.join.cluster_api.LIST_TIMEOUT_S", 30)
+    monkeypatch.setattr("etcdpy.operations.console.member_calls.STATUS_S", 30)
 
 
 def named_by_common_name(by=None):

@@ -5,9 +5,9 @@ import ssl
 
 import pytest
 
-from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.identity import RevocationLists
-from etcdpy.tls.openssl import received_chain
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.identity import RevocationLists
+from etcdpy.net.tls.openssl import received_chain
 from tests.peer.test_peer_tls import can_connect, serving
 from tests.rpc.listening import Peer, client_port, on_both_loops
 from tests.support.pki import Authority

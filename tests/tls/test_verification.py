@@ -8,11 +8,11 @@ from cryptography import x509
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.contexts import Observer, ReloadingContext
-from etcdpy.tls.files import read_authorities, read_certificates
-from etcdpy.tls.settings import Setup
-from etcdpy.tls.verifier import Verifier
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.contexts import Observer, ReloadingContext
+from etcdpy.net.tls.files import read_authorities, read_certificates
+from etcdpy.net.tls.settings import Setup
+from etcdpy.net.tls.verifier import Verifier
 from tests.support.groups import examples, sized
 from tests.tls import table
 from tests.tls.handshakes import handshake, presenting
@@ -149,14 +149,14 @@ def test_a_session_is_not_resumed_after_its_certificate_has_expired(name, monkey
     second = handshake(client, ours, first[0].session)
     assert second[1].session_reused
     monkeypatch.setattr(
-        "etcdpy.tls.verifier.now", lambda: read_certificates(case.cert)[0].not_after.replace(2104)
+        "etcdpy.net.tls.verifier.now", lambda: read_certificates(case.cert)[0].not_after.replace(2104)
     )
     with pytest.raises(ssl.SSLError, match="tls: "):
         handshake(client, ours, first[0].session)
 
 
 def test_without_the_callback_nothing_more_is_accepted(monkeypatch):
-    monkeypatch.setattr("etcdpy.tls.contexts._on_message", lambda *arguments: None)
+    monkeypatch.setattr("etcdpy.net.tls.contexts._on_message", lambda *arguments: None)
     for name in (PLAIN, "negative serial", "wildcard over an excluded name", "unknown CA"):
         case = table.cases()[name]
         assert (
@@ -195,8 +195,8 @@ def test_an_unexpected_error_of_the_verification_is_a_refusal(monkeypatch, is_se
 
 
 def test_without_access_to_the_chain_a_caller_is_refused(monkeypatch):
-    monkeypatch.setattr("etcdpy.tls.contexts._on_message", lambda *arguments: None)
-    monkeypatch.setattr("etcdpy.tls.openssl.hasattr", lambda *arguments: False, raising=False)
+    monkeypatch.setattr("etcdpy.net.tls.contexts._on_message", lambda *arguments: None)
+    monkeypatch.setattr("etcdpy.net.tls.openssl.hasattr", lambda *arguments: False, raising=False)
     case = table.cases()[PLAIN]
     verdict, text = outcome(verifying(case.ca, is_server=True), presenting(case, is_server=False))
     assert (verdict, "does not provide its chain" in text) == (REFUSED, True)
@@ -241,7 +241,7 @@ def test_a_web_of_authorities_takes_a_bounded_number_of_checks(monkeypatch):
     shared, checks = table.ca(), []
     sent = [replace(shared, key=table.key("p256")) for _ in range(15)]
     case = table.case(by=shared, sent=sent, trusted=[table.ca()])
-    monkeypatch.setattr("etcdpy.tls.chains.check_signature", lambda *pair: checks.append(pair))
+    monkeypatch.setattr("etcdpy.net.tls.chains.check_signature", lambda *pair: checks.append(pair))
     verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)
     with pytest.raises(BadCertificate):
         verifier.verify(tuple(one.data for one in read_certificates(case.cert)))

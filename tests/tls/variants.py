@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed448
 
-from etcdpy.tls.der import decode_elements
+from etcdpy.net.tls.der import decode_elements
 from tests.tls import table
 from tests.tls.table import CERT_SIGN, CRL_SIGN, LOOPBACK, SIGN, Use, element, extension, integer, sequence
 

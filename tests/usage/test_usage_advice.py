@@ -3,7 +3,7 @@
 import pytest
 
 from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, PrefixUsage, UsageAlarm, UsageReport
-from etcdpy.usage.advice import advise, limitations
+from etcdpy.state.usage.advice import advise, limitations
 
 MB = 1_000_000
 OWN = UsageAlarm(member_id=1, name="NOSPACE")

@@ -7,13 +7,13 @@ from collections import Counter
 
 import pytest
 
-from etcdpy.ctl.range_pages import PAGE_BYTES, read_pages
-from etcdpy.ctl.usage_text import report_text
+from etcdpy.commands.ctl.range_pages import PAGE_BYTES, read_pages
+from etcdpy.commands.ctl.usage_text import report_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.usage_pb2 import UsageRequest
-from etcdpy.usage.labels import key_label
-from etcdpy.usage.sums import NAME_BYTES_MAX, UsageSums, check_request
+from etcdpy.state.usage.labels import key_label
+from etcdpy.state.usage.sums import NAME_BYTES_MAX, UsageSums, check_request
 
 
 def request(**fields):
@@ -120,8 +120,8 @@ class Ranges:
 
 @pytest.mark.parametrize("prefix", [b"", b"a", b"\xff", b"a\xff", b"\x00"])
 def test_pages_have_each_key_once(prefix, monkeypatch):
-    monkeypatch.setattr("etcdpy.ctl.range_pages.RANGE_KEYS_MAX", 4)
-    monkeypatch.setattr("etcdpy.ctl.range_pages.PAGE_KEYS_MAX", 3)
+    monkeypatch.setattr("etcdpy.commands.ctl.range_pages.RANGE_KEYS_MAX", 4)
+    monkeypatch.setattr("etcdpy.commands.ctl.range_pages.PAGE_KEYS_MAX", 3)
     keys = random_keys(random.Random(1), 1000)
     assert Ranges(keys).scan(prefix) == [key for key in keys if key.startswith(prefix)]
 

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.commands.utl.main import main
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import keep_reserved
-from etcdpy.utl.main import main
 from tests.support.client import Client
 from tests.support.programs import clean_environment, ctl_command, reference_program, with_limit
 from tests.support.server import Server
@@ -78,7 +78,7 @@ class Utl:
         # With a limited file size, Python would cache compiled modules in part, and later imports would fail.
         environment = our_environment() | {"PYTHONDONTWRITEBYTECODE": "1"}
         limit = [] if file_bytes_max is None else with_limit("RLIMIT_FSIZE", file_bytes_max)
-        return self._run([*limit, sys.executable, "-m", "etcdpy.utl.main"], arguments, environment)
+        return self._run([*limit, sys.executable, "-m", "etcdpy.commands.utl.main"], arguments, environment)
 
     def run_script(self, script: str, *arguments: str | int | Path) -> Result:
         """Run a Python script that calls `etcdpyutl`."""

@@ -17,11 +17,11 @@ from dataclasses import replace
 import lmdb
 import pytest
 
-from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.environment import engine_options
-from etcdpy.bolt import write_snapshot
-from etcdpy.utl import unpacking
-from etcdpy.utl.database import open_lmdb
+from etcdpy.commands.utl import unpacking
+from etcdpy.commands.utl.database import open_lmdb
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.environment import engine_options
+from etcdpy.storage.bolt import write_snapshot
 from tests.support.backups import sample_snapshot
 from tests.support.groups import installed_program, sized
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.backend import Backend
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.snapshots import ReceivedDatabases
-from etcdpy.utl.data_directory import resolve_layout
-from etcdpy.utl.stopped_member import read_member
+from etcdpy.storage.backend import Backend
 from tests.support.client import Client
 from tests.support.programs import built_kind, system_etcd_kind
 from tests.support.server import Server

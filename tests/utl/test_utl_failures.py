@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import wal
-from etcdpy.backend import Backend, Bucket
-from etcdpy.bolt import BoltFile, write_file, write_snapshot
-from etcdpy.utl.data_directory import STAGING_NAME, create_data_directory, resolve_layout
-from etcdpy.utl.stopped_member import read_member
+from etcdpy.commands.utl.data_directory import STAGING_NAME, create_data_directory, resolve_layout
+from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.bolt import BoltFile, write_file, write_snapshot
 from tests.support.groups import sized
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def test_leftovers_of_a_killed_run_are_removed(etcd_server: StoppedServer, utl: 
 # Forks a process for each step, because starting a new one takes half a second.
 CRASH_SCRIPT = """
 import os, sys
-from etcdpy.utl.main import main
+from etcdpy.commands.utl.main import main
 
 def crash_at(step, target):
     left = step

@@ -6,8 +6,8 @@ import signal
 
 import pytest
 
+from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
-from etcdpy.utl.data_directory import resolve_layout
 from tests.support.backups import sample_snapshot
 from tests.support.groups import sized
 
@@ -17,10 +17,10 @@ pytestmark = pytest.mark.lengthy
 # progress. The sort gets so little memory that it needs temporary files. The last arguments are the command.
 SCRIPT = """
 import functools, json, os, signal, sys
-import etcdpy.peer.initial_cluster, etcdpy.utl.backup, gzip
-from etcdpy.commandline.progress import Progress
-from etcdpy.utl import database
-from etcdpy.utl.main import main
+import etcdpy.api.peer.initial_cluster, etcdpy.commands.utl.backup, gzip
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl import database
+from etcdpy.commands.utl.main import main
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGHUP, signal.SIG_DFL)

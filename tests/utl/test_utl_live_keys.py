@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from etcdpy.bolt import write_snapshot
-from etcdpy.mvcc.records import encode_revision
+from etcdpy.commands.utl import live_keys
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.utl import live_keys
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.bolt import write_snapshot
 
 
 @pytest.mark.parametrize("keys_max", [1, 7, 1000])

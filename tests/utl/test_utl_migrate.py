@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import wal
-from etcdpy.backend import Backend, Bucket
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.main import main
+from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.proto import raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
-from etcdpy.utl.data_directory import resolve_layout
-from etcdpy.utl.main import main
-from etcdpy.utl.stopped_member import read_member
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Backend, Bucket
 from tests.support.client import Client
 
 if TYPE_CHECKING:

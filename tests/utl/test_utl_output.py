@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.bolt import write_snapshot
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.storage.bolt import write_snapshot
 from tests.support.client import Client
 from tests.support.server import Server
 

@@ -11,8 +11,8 @@ import threading
 
 import pytest
 
-from etcdpy.commandline.progress import Progress
-from etcdpy.utl.main import main
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl.main import main
 from tests.support.backups import sample_snapshot
 from tests.support.programs import clean_environment, ctl_command
 from tests.support.server import Server

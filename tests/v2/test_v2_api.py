@@ -11,15 +11,15 @@ import aiohttp
 import pytest
 
 from etcdpy import embed
-from etcdpy.cluster.v2_format import load_store
-from etcdpy.logs.logger import Logger
+from etcdpy.api.v2.extension import encode_entry, store_of
+from etcdpy.api.v2.http import key_requests
+from etcdpy.api.v2.store import V2Error
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.server import member
 from etcdpy.server.errors import NotSupported
 from etcdpy.server.extension import Extension
-from etcdpy.v2.extension import encode_entry, store_of
-from etcdpy.v2.http import key_requests
-from etcdpy.v2.store import V2Error
+from etcdpy.state.cluster.v2_format import load_store
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import wait_until
 

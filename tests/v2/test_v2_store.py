@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.cluster.v2_format import ClusterState, MalformedStore, load_store
-from etcdpy.v2.store import Action, CorruptRows, Event, Store, V2Error, dump, import_dump
-from etcdpy.v2.store.events import (
+from etcdpy.api.v2.store import Action, CorruptRows, Event, Store, V2Error, dump, import_dump
+from etcdpy.api.v2.store.events import (
     SECOND_NS,
     MalformedEvent,
     format_time,
@@ -17,6 +16,7 @@ from etcdpy.v2.store.events import (
     parse_time,
     seconds_left,
 )
+from etcdpy.state.cluster.v2_format import ClusterState, MalformedStore, load_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

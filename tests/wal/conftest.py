@@ -12,7 +12,7 @@ from etcdpy.proto import raft_pb2
 from etcdpy.testing.simulation.disk import SimDisk
 
 if TYPE_CHECKING:
-    from etcdpy.wal import Log
+    from etcdpy.storage.wal import Log
 
 
 class Writer:

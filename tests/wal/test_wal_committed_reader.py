@@ -5,9 +5,9 @@ from contextlib import closing
 import pytest
 
 from etcdpy.proto import raft_pb2
-from etcdpy.wal import EntryUnavailable, Log, RealFiles, SnapshotRecord
-from etcdpy.wal.committed_reader import CommittedReader
-from etcdpy.wal.log import HELD_SEGMENTS_MAX
+from etcdpy.storage.wal import EntryUnavailable, Log, RealFiles, SnapshotRecord
+from etcdpy.storage.wal.committed_reader import CommittedReader
+from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 
 FILES = RealFiles(unsafe_no_fsync=True)
 

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from etcdpy.wal import EntryUnavailable, Log, RealFiles
-from etcdpy.wal.entry_reader import RUN_BYTES
+from etcdpy.storage.wal import EntryUnavailable, Log, RealFiles
+from etcdpy.storage.wal.entry_reader import RUN_BYTES
 
 
 @pytest.fixture

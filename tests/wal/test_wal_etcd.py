@@ -8,7 +8,7 @@ import pytest
 from google.protobuf.message import DecodeError
 
 from etcdpy.proto import raft_internal_pb2, raft_pb2
-from etcdpy.wal import LockedDirectory, Log, SnapshotFiles, SnapshotRecord, snapshot_records
+from etcdpy.storage.wal import LockedDirectory, Log, SnapshotFiles, SnapshotRecord, snapshot_records
 from tests.support.client import Client
 from tests.support.server import Server
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.proto import raft_pb2
-from etcdpy.wal import (
+from etcdpy.storage.wal import (
     CorruptRecord,
     LockedDirectory,
     Log,
@@ -319,7 +319,7 @@ def test_a_second_opener_in_this_process_is_refused(tmp_path: Path) -> None:
 def test_a_second_opener_in_another_process_is_refused(tmp_path: Path) -> None:
     script = (
         "import sys, pathlib\n"
-        "from etcdpy.wal import Log, LockedDirectory, SnapshotRecord\n"
+        "from etcdpy.storage.wal import Log, LockedDirectory, SnapshotRecord\n"
         "try:\n    Log.open(pathlib.Path(sys.argv[1]), SnapshotRecord())\n"
         "except LockedDirectory:\n    sys.exit(7)\n"
     )

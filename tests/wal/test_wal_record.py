@@ -10,8 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto import wal_pb2
-from etcdpy.wal import SnapshotRecord
-from etcdpy.wal.record import (
+from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.storage.wal import SnapshotRecord
+from etcdpy.storage.wal.record import (
     BadRecord,
     RecordKind,
     RecordReader,
@@ -19,7 +20,6 @@ from etcdpy.wal.record import (
     encode_records,
     read_head,
 )
-from etcdpy.wire.protobuf import encode_varint
 from tests.support.groups import examples
 
 # The first bytes of a log of etcd 3.6.5.

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from etcdpy.proto import raft_pb2
 from etcdpy.raft.codec import decode_entries
 from etcdpy.raft.messages import EntryType
-from etcdpy.wal import (
+from etcdpy.storage.wal import (
     CorruptRecord,
     Log,
     LogExists,
@@ -23,7 +23,7 @@ from etcdpy.wal import (
     exists,
     snapshot_records,
 )
-from etcdpy.wal.record import RecordKind, RecordReader, encode_record
+from etcdpy.storage.wal.record import RecordKind, RecordReader, encode_record
 from tests.support.groups import examples, sized
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto import raft_pb2
-from etcdpy.wal import (
+from etcdpy.storage.wal import (
     CorruptSnapshot,
     SnapshotFailed,
     SnapshotFiles,

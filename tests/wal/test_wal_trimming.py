@@ -3,8 +3,8 @@
 import pytest
 
 from etcdpy.proto import raft_pb2
-from etcdpy.wal import Log, RealFiles, SnapshotRecord
-from etcdpy.wal.segment import list_segments
+from etcdpy.storage.wal import Log, RealFiles, SnapshotRecord
+from etcdpy.storage.wal.segment import list_segments
 
 SNAPSHOT = SnapshotRecord(25, 1, raft_pb2.ConfState(voters=[1]).SerializeToString())
 

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.raft_pb2 import HardState
-from etcdpy.wire.integers import read_u32, read_u64
-from etcdpy.wire.protobuf import decode_varint, encode_field, encode_varint
+from etcdpy.proto.wire.integers import read_u32, read_u64
+from etcdpy.proto.wire.protobuf import decode_varint, encode_field, encode_varint
 
 EDGES = [(1 << bits) + step for bits in (7, 14, 21, 28, 35, 42, 56, 62, 63) for step in (-1, 0)]
 

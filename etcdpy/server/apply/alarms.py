@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.backend import Bucket
 from etcdpy.proto.rpc_pb2 import AlarmMember, AlarmType
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from etcdpy.backend import Backend
+    from etcdpy.storage.backend import Backend
 
 NOSPACE: Final = AlarmType.NOSPACE
 CORRUPT: Final = AlarmType.CORRUPT

@@ -9,11 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.auth import AuthError
-from etcdpy.backend.errors import damaged
-from etcdpy.cluster.version import Version
-from etcdpy.lease import LeaseError
-from etcdpy.mvcc import Compacted, CorruptStore, MvccError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
@@ -30,21 +25,26 @@ from etcdpy.server.apply.request_kinds import RequestKind
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.server.errors import Corrupt, NoSpace, NotSupported, ServerError
 from etcdpy.server.proposals import Result
+from etcdpy.state.auth import AuthError
+from etcdpy.state.cluster.version import Version
+from etcdpy.state.lease import LeaseError
+from etcdpy.state.mvcc import Compacted, CorruptStore, MvccError
+from etcdpy.storage.backend.errors import damaged
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from etcdpy.auth import AuthInfo, AuthStore
-    from etcdpy.cluster.membership import Membership
-    from etcdpy.lease import Lessor
-    from etcdpy.mvcc import Store, WriteTxn
-    from etcdpy.mvcc.watch import WatchHub
     from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
     from etcdpy.server.apply.alarms import Alarms
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
     from etcdpy.server.extension import Extension
     from etcdpy.server.proposals import Response
+    from etcdpy.state.auth import AuthInfo, AuthStore
+    from etcdpy.state.cluster.membership import Membership
+    from etcdpy.state.lease import Lessor
+    from etcdpy.state.mvcc import Store, WriteTxn
+    from etcdpy.state.mvcc.watch import WatchHub
 
 # From this cluster version on, lease checkpoints are persisted regardless of the feature gates.
 _CHECKPOINTS_STORED_SINCE: Final = Version(3, 6)

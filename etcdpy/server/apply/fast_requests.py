@@ -21,9 +21,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.lease import LeaseNotFound
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import Compare
+from etcdpy.proto.wire.protobuf import decode_varint, encode_field, encode_varint
 from etcdpy.server.apply.compares import (
     TARGET_CREATE,
     TARGET_LEASE,
@@ -32,11 +32,11 @@ from etcdpy.server.apply.compares import (
     TARGET_VERSION,
     comparison_holds,
 )
-from etcdpy.wire.protobuf import decode_varint, encode_field, encode_varint
+from etcdpy.state.lease import LeaseNotFound
 
 if TYPE_CHECKING:
-    from etcdpy.lease import Lessor
-    from etcdpy.mvcc import WriteTxn
+    from etcdpy.state.lease import Lessor
+    from etcdpy.state.mvcc import WriteTxn
 
 COMPARES_MAX: Final = 8
 

@@ -15,7 +15,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from etcdpy.proto.names import decode_name
 from etcdpy.proto.rpc_pb2 import RequestOp, TxnRequest
-from etcdpy.wire.protobuf import decode_varint, field_bounds
+from etcdpy.proto.wire.protobuf import decode_varint, field_bounds
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.cluster.v2_format import MalformedStore, PublishedAttributes, decode_request
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
+from etcdpy.state.cluster.v2_format import MalformedStore, PublishedAttributes, decode_request
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

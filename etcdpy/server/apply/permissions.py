@@ -10,18 +10,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.auth import AuthError
 from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut, SimpleTxn
 from etcdpy.server.apply.txn import nested_txns
+from etcdpy.state.auth import AuthError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from etcdpy.auth import AuthInfo, AuthStore
-    from etcdpy.lease import Lessor
-    from etcdpy.mvcc import Store
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.server.apply.fast_requests import SimpleOperation
+    from etcdpy.state.auth import AuthInfo, AuthStore
+    from etcdpy.state.lease import Lessor
+    from etcdpy.state.mvcc import Store
 
 # Page size for reading the keys of a lease. Leases with at most this many keys are checked without paging.
 LEASE_PAGE_KEYS: Final = 8

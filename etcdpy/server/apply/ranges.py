@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.mvcc.values import STEP_BYTES
+from etcdpy.state.mvcc.values import STEP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

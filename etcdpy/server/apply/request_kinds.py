@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.auth import AuthInfo
     from etcdpy.server.proposals import Response
+    from etcdpy.state.auth import AuthInfo
 
 
 class RequestKind:

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.auth import NO_USER, AuthInfo
 from etcdpy.proto.names import decode_name, encode_name
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
+from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, field_bounds
 from etcdpy.server.apply import old_requests
 from etcdpy.server.apply.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.server.apply.lenient_decoder import decode_lenient
-from etcdpy.wire.protobuf import decode_varint, encode_varint, field_bounds
+from etcdpy.state.auth import NO_USER, AuthInfo
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

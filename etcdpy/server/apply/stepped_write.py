@@ -22,21 +22,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, cast
 
-from etcdpy.backend.errors import damaged
-from etcdpy.lease import LeaseError
-from etcdpy.mvcc import CorruptStore, MvccError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
 from etcdpy.server.errors import ServerError
+from etcdpy.state.lease import LeaseError
+from etcdpy.state.mvcc import CorruptStore, MvccError
+from etcdpy.storage.backend.errors import damaged
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from etcdpy.lease import Lessor
-    from etcdpy.mvcc import Store, WriteTxn
-    from etcdpy.mvcc.watch import WatchHub
     from etcdpy.server.apply.steps import Steps
     from etcdpy.server.proposals import Response
+    from etcdpy.state.lease import Lessor
+    from etcdpy.state.mvcc import Store, WriteTxn
+    from etcdpy.state.mvcc.watch import WatchHub
 
 # Yielded instead of a row count to signal that the backend must be flushed before the next step.
 _FLUSH: Final = -1

@@ -21,8 +21,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
-from etcdpy.lease import LeaseNotFound
-from etcdpy.mvcc import Compacted, FutureRevision
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
     DeleteRangeRequest,
@@ -40,11 +38,13 @@ from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.ranges import RangeSource
 from etcdpy.server.apply.steps import Steps, run_to_end
 from etcdpy.server.errors import KeyNotFound
+from etcdpy.state.lease import LeaseNotFound
+from etcdpy.state.mvcc import Compacted, FutureRevision
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from etcdpy.lease import Lessor
+    from etcdpy.state.lease import Lessor
 
 
 # Maximum total bytes that the ranges of a Txn read while it is applied.

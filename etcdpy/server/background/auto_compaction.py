@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from etcdpy.mvcc.errors import Compacted
+from etcdpy.state.mvcc.errors import Compacted
 
 if TYPE_CHECKING:
-    from etcdpy.logs.logger import Logger
+    from etcdpy.config.logs.logger import Logger
 
 HOUR_S = 3600.0
 REVISION_CHECK_S = 300.0

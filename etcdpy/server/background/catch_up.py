@@ -9,12 +9,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.raft import codec as raft_codec
-from etcdpy.wal import EntryUnavailable
+from etcdpy.storage.wal import EntryUnavailable
 
 if TYPE_CHECKING:
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
-    from etcdpy.wal import EntryReader
+    from etcdpy.storage.wal import EntryReader
 
 
 class _Follower:

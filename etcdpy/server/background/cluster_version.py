@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.cluster.version import Version, decide_cluster_version, minimum_version
 from etcdpy.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.state.cluster.version import Version, decide_cluster_version, minimum_version
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

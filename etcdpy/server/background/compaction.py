@@ -10,10 +10,10 @@ from etcdpy.server.background.auto_compaction import AutoCompactor
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.backend import BackendError
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
+    from etcdpy.storage.backend import BackendError
 
 # With more unflushed operations than this, a compaction waits for a flush before its next step.
 COMPACTION_OPERATIONS_MAX = 10_000

@@ -23,9 +23,9 @@ from etcdpy.server.apply.alarms import CORRUPT
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from etcdpy.mvcc import HashKV
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.member import Member
+    from etcdpy.state.mvcc import HashKV
 
 
 @dataclass(frozen=True, slots=True)

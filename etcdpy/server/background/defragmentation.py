@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.durations import duration_text
+from etcdpy.foundation.durations import duration_text
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.backend import Backend, BackendError
-    from etcdpy.logs.logger import Logger
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.storage.backend import Backend, BackendError
 
 MEGABYTE = 1024 * 1024
 

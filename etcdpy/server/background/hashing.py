@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.backend import BackendError
-from etcdpy.mvcc import HashAllJob, MvccError
 from etcdpy.server.errors import Stopped, TooManyRequests
+from etcdpy.state.mvcc import HashAllJob, MvccError
+from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.mvcc import HashJob, HashKV, Store
     from etcdpy.server.member import Member
+    from etcdpy.state.mvcc import HashJob, HashKV, Store
 
     Done = Callable[[Any, Exception | None], None]
 

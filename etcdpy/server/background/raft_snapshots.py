@@ -10,11 +10,11 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.tracker import ProgressState
 
 if TYPE_CHECKING:
-    from etcdpy.backend import BackendError
     from etcdpy.raft.messages import Snapshot as RaftSnapshot
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Limits
+    from etcdpy.storage.backend import BackendError
 
 # Above this size of the in-memory log, a Raft snapshot is written and the older half of the log is dropped.
 LOG_BYTES_MAX = 64 << 20

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
-from etcdpy.backend import BackendError
-from etcdpy.backend.volume import volume_of
-from etcdpy.mvcc.usage_scan import UsageScan
 from etcdpy.proto.usage_pb2 import UsageAlarm
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.startup.bootstrap import layout
-from etcdpy.usage.sums import UsageSums
+from etcdpy.state.mvcc.usage_scan import UsageScan
+from etcdpy.state.usage.sums import UsageSums
+from etcdpy.storage.backend import BackendError
+from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
-    from etcdpy.backend.volume import Volume
     from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
     from etcdpy.server.member import Member
+    from etcdpy.storage.backend.volume import Volume
 
 # Maximum number of concurrent scans. They run round-robin, so that a small prefix does not wait for a large
 # one. Each needs up to 4 MiB.

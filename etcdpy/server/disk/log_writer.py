@@ -27,15 +27,15 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.raft_pb2 import Snapshot
 from etcdpy.raft import codec as raft_codec
-from etcdpy.wal import SnapshotFailed, SnapshotRecord, WalError
+from etcdpy.storage.wal import SnapshotFailed, SnapshotRecord, WalError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.raft.messages import HardState, Ready
     from etcdpy.server.disk.kernel_sync import KernelSync
-    from etcdpy.wal import EntryReader, Log, SnapshotFiles
-    from etcdpy.wal.metrics import SnapshotFilesMetrics, WalMetrics
+    from etcdpy.storage.wal import EntryReader, Log, SnapshotFiles
+    from etcdpy.storage.wal.metrics import SnapshotFilesMetrics, WalMetrics
 
     Job = Callable[[], None]
     Done = Callable[[Exception | None], None]

@@ -10,7 +10,7 @@ from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.metrics import Histogram, doubling
+from etcdpy.foundation.metrics import Histogram, doubling
 
 if TYPE_CHECKING:
     from etcdpy.server.apply.request_kinds import RequestKind

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.durations import duration_text
-from etcdpy.logs.logger import error_text
+from etcdpy.config.logs.logger import error_text
+from etcdpy.foundation.durations import duration_text
 
 if TYPE_CHECKING:
-    from etcdpy.logs.logger import Logger
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.raft.messages import SoftState
 
 

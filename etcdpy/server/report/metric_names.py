@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.metrics import Family
+from etcdpy.foundation.metrics import Family
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.metrics import Histogram
+    from etcdpy.foundation.metrics import Histogram
 
 METRICS: Mapping[str, tuple[str, str]] = {
     "etcd_cluster_version": (

@@ -11,9 +11,9 @@ import platform
 from typing import TYPE_CHECKING
 
 from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
-from etcdpy.durations import duration_text
-from etcdpy.logs.line_queue import dropped_lines
-from etcdpy.metrics import Histogram, doubling, labels
+from etcdpy.config.logs.line_queue import dropped_lines
+from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.metrics import Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.report.metric_names import family, single, times
@@ -21,7 +21,7 @@ from etcdpy.server.report.metric_names import family, single, times
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.metrics import Family
+    from etcdpy.foundation.metrics import Family
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from etcdpy.cluster.urls import BadUrl, format_initial_cluster
-from etcdpy.compilation import is_compiled
 from etcdpy.config.feature_gates import parse_gates
 from etcdpy.config.help import build_info
-from etcdpy.durations import duration_text
-from etcdpy.redaction import hide_in_setting
+from etcdpy.foundation.compilation import is_compiled
+from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.processors import processor_count
 from etcdpy.server.runtime import NS_PER_S
+from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster
 
 if TYPE_CHECKING:
     from etcdpy.config.settings import Config

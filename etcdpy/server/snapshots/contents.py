@@ -5,19 +5,19 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
-from etcdpy.cluster.membership import Membership
-from etcdpy.cluster.version import Version
 from etcdpy.raft.messages import Snapshot
+from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.cluster.version import Version
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy import bolt
-    from etcdpy.backend import Reader
-    from etcdpy.backend.long_keys import Row
     from etcdpy.raft.messages import ConfState
     from etcdpy.server.extension import Extension
+    from etcdpy.storage import bolt
+    from etcdpy.storage.backend import Reader
+    from etcdpy.storage.backend.long_keys import Row
 
 CONSISTENT_INDEX, TERM = b"consistent_index", b"term"
 CONF_STATE, STORAGE_VERSION = b"confState", b"storageVersion"

@@ -20,17 +20,17 @@ from itertools import chain
 from threading import Condition
 from typing import TYPE_CHECKING, Self
 
-from etcdpy import bolt
-from etcdpy.backend import NAMES, Bucket
-from etcdpy.backend.volume import volume_of
-from etcdpy.bolt.page import META_PAGES, Meta, decode_meta
 from etcdpy.proto.sizes import human_bytes
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import NAMES, Bucket
+from etcdpy.storage.backend.volume import volume_of
+from etcdpy.storage.bolt.page import META_PAGES, Meta, decode_meta
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.backend.long_keys import Row
+    from etcdpy.storage.backend.long_keys import Row
 
 # Disk space that a transfer leaves free: this fraction of the volume, capped at `RESERVE_BYTES_MAX`. Both
 # values exceed the reserve at which the member would raise NOSPACE (`space.volumes`).

@@ -13,23 +13,23 @@ from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from etcdpy import bolt
-from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
-from etcdpy.cluster.membership import CorruptMembership, Membership
-from etcdpy.cluster.v2_format import load_store
-from etcdpy.fsync import sync_path
-from etcdpy.mvcc import CorruptStore
-from etcdpy.mvcc.record_import import import_records
+from etcdpy.foundation.fsync import sync_path
 from etcdpy.server.snapshots.contents import CONSISTENT_INDEX
 from etcdpy.server.snapshots.incoming import IncomingFile
+from etcdpy.state.cluster.membership import CorruptMembership, Membership
+from etcdpy.state.cluster.v2_format import load_store
+from etcdpy.state.mvcc import CorruptStore
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.backend.long_keys import Row
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.extension import Extension
+    from etcdpy.storage.backend.long_keys import Row
 
 LOCK_SUFFIX = "-lock"
 

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.bolt.errors import KeyTooLong
 from etcdpy.server.errors import Stopped, TooManyRequests
 from etcdpy.server.snapshots.contents import describe
 from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
 from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAborted, SnapshotReader
+from etcdpy.storage.bolt.errors import KeyTooLong
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from etcdpy.backend import BackendError
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer, Worker
+    from etcdpy.storage.backend import BackendError
 
     Done = Callable[[SnapshotReader | None, Exception | None], None]
 

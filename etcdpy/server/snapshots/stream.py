@@ -10,20 +10,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy import bolt
-from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
-from etcdpy.backend.reader import AFTER
-from etcdpy.mvcc.records import main_of
 from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
+from etcdpy.state.mvcc.records import main_of
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
+from etcdpy.storage.backend.reader import AFTER
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-    from etcdpy.backend import Reader
-    from etcdpy.backend.long_keys import Row
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.member import Member
+    from etcdpy.storage.backend import Reader
+    from etcdpy.storage.backend.long_keys import Row
 
 # Approximate bytes of values read per step. Each reader buffers them until its receiver consumes them.
 STEP_BYTES = 256 * 1024

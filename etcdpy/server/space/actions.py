@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.logs.logger import Logger
+    from etcdpy.config.logs.logger import Logger
 
 
 class Action(Enum):

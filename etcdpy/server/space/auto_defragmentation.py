@@ -20,12 +20,12 @@ from etcdpy.server.space.reports import ROOM_SHARE, has_room
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.backend import BackendError
     from etcdpy.server.member import Member
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
     from etcdpy.server.space.volumes import VolumeMonitor
+    from etcdpy.storage.backend import BackendError
 
 # A defragmentation is due if it would free at least this fraction of the file and at least this many bytes.
 FILE_SHARE_MIN = 0.45

@@ -8,15 +8,15 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcdpy.mvcc.index_scan import OPEN_END, range_bound
-from etcdpy.mvcc.key_index import TOMBSTONE_BYTES
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.mvcc.index_scan import OPEN_END, range_bound
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.mvcc import Store
     from etcdpy.server.state import State
+    from etcdpy.state.mvcc import Store
 
     DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest
 

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.backend import Bucket
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import encode_request
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable

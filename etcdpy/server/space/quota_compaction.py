@@ -12,22 +12,22 @@ from collections import deque
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from etcdpy.backend import Bucket
-from etcdpy.backend.reader import AFTER
-from etcdpy.backend.tally import record_bytes
-from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.reports import has_room
+from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
+from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.reader import AFTER
+from etcdpy.storage.backend.tally import record_bytes
 
 if TYPE_CHECKING:
-    from etcdpy.backend import BackendError
-    from etcdpy.mvcc import Store
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.actions import Actions
+    from etcdpy.state.mvcc import Store
+    from etcdpy.storage.backend import BackendError
 
 # Fractions of the quota at which a compaction starts. The leader starts if the data will reach `START_SHARE`
 # within `AHEAD_S`. Followers start later, as a fallback: the leader may be a Go member, lack the flag, or

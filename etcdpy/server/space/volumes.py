@@ -17,7 +17,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from etcdpy.backend.volume import SPARE_BYTES
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.quota import estimate_size
@@ -29,12 +28,12 @@ from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN, PLENTY_BYTES, is_volume_low, reserve_bytes
 from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
+from etcdpy.storage.backend.volume import SPARE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
-    from etcdpy.backend.volume import Volume
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
+    from etcdpy.storage.backend.volume import Volume
 
 DATA, WAL = "data", "wal"
 # Repeat the warning at this interval, and whenever the free space has halved.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.backend.volume import SPARE_BYTES
+from etcdpy.storage.backend.volume import SPARE_BYTES
 
 if TYPE_CHECKING:
     from etcdpy.server.member import Member

@@ -15,16 +15,7 @@ from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING
 
-from etcdpy import bolt, wal
-from etcdpy.auth import AuthStore
-from etcdpy.backend import Bucket
-from etcdpy.cluster.bootstrap import Cluster, initial_conf_changes
-from etcdpy.cluster.membership import Membership
-from etcdpy.cluster.version import Version
-from etcdpy.fsync import sync_name
-from etcdpy.lease import Lessor
-from etcdpy.mvcc import Store
-from etcdpy.mvcc.watch import WatchHub
+from etcdpy.foundation.fsync import sync_name
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft import codec as raft_codec
@@ -43,18 +34,27 @@ from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.state import State
+from etcdpy.state.auth import AuthStore
+from etcdpy.state.cluster.bootstrap import Cluster, initial_conf_changes
+from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.cluster.version import Version
+from etcdpy.state.lease import Lessor
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.storage import bolt, wal
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from etcdpy.backend import Backend
-    from etcdpy.cluster.member import Member as ClusterMember
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.logs.logger import Logger
     from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
     from etcdpy.server.platform import Limits, Platform, StatePlatform
     from etcdpy.server.startup.databases import Databases
+    from etcdpy.state.cluster.member import Member as ClusterMember
+    from etcdpy.storage.backend import Backend
 
 BOOTSTRAP_TERM = 1
 PRIVATE_MODE = 0o700

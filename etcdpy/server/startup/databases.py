@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from etcdpy.backend import Backend
-from etcdpy.backend.residency import Residency
-from etcdpy.memory import memory_bytes
+from etcdpy.foundation.memory import memory_bytes
 from etcdpy.server.snapshots import ReceivedDatabases
+from etcdpy.storage.backend import Backend
+from etcdpy.storage.backend.residency import Residency
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from etcdpy.backend.metrics import BackendMetrics
+    from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.logs.logger import Logger
+    from etcdpy.storage.backend.metrics import BackendMetrics
 
     CallSoon = Callable[[Callable[[], None]], None]
 

@@ -13,18 +13,18 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.cluster.member import ChangeContext, MalformedMember, encode_context
-from etcdpy.cluster.member import Member as ClusterMember
-from etcdpy.cluster.membership import MembershipError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType, HardState
+from etcdpy.state.cluster.member import ChangeContext, MalformedMember, encode_context
+from etcdpy.state.cluster.member import Member as ClusterMember
+from etcdpy.state.cluster.membership import MembershipError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.cluster.membership import Membership
     from etcdpy.proto.raft_pb2 import Entry as WireEntry
     from etcdpy.proto.raft_pb2 import HardState as WireHardState
+    from etcdpy.state.cluster.membership import Membership
 
 _ADDS = (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE)
 

@@ -7,7 +7,7 @@ Members on the same machine share an address, so a firewall cannot distinguish t
 `etcdpy.testing.namespaces` gives each member its own network namespace. See `docs/program/network-faults.md`.
 """
 
-from etcdpy.deprecated import add_aliases
+from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.testing.firewall.partition import NetworkHost, Partition
 from etcdpy.testing.firewall.program import (
     AlreadyExists,

@@ -1,4 +1,4 @@
-"""An in-memory backend with the interface of `etcdpy.backend.Backend`. A crash loses unflushed data.
+"""An in-memory backend with the interface of `etcdpy.storage.backend.Backend`. A crash loses unflushed data.
 
 `Database` represents the data on disk. A `MemoryBackend` works on its own copy and writes each batch back
 atomically, together with the consistent index.
@@ -11,18 +11,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 from zlib import crc32
 
-from etcdpy.backend import BackendClosed, Bucket
-from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM
-from etcdpy.backend.committer import call_all, ignore
-from etcdpy.backend.metrics import BackendMetrics
-from etcdpy.backend.reader import AFTER
-from etcdpy.backend.tally import record_bytes
+from etcdpy.storage.backend import BackendClosed, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
+from etcdpy.storage.backend.committer import call_all, ignore
+from etcdpy.storage.backend.metrics import BackendMetrics
+from etcdpy.storage.backend.reader import AFTER
+from etcdpy.storage.backend.tally import record_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.backend import BackendError
-    from etcdpy.backend.committer import Done
+    from etcdpy.storage.backend import BackendError
+    from etcdpy.storage.backend.committer import Done
 
     Row = tuple[bytes, bytes]
     Change = tuple[int, bytes, bytes | None]

@@ -12,32 +12,32 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from etcdpy import bolt
-from etcdpy.backend import Bucket
-from etcdpy.backend.volume import Volume
-from etcdpy.backup.archive import Archive
-from etcdpy.backup.archiver.archiver import Archiver
-from etcdpy.backup.archiver.entries import without_logins
-from etcdpy.backup.archiver.environment import Environment, Limits
-from etcdpy.backup.catalog import Catalog, TimelineCatalog
-from etcdpy.backup.errors import BackupError, StoreError
-from etcdpy.backup.memory_store import MemoryStore
-from etcdpy.backup.moments import Moment
-from etcdpy.backup.replay import replayed
-from etcdpy.mvcc.compaction import SCHEDULED
-from etcdpy.mvcc.records import main_of
+from etcdpy.api.v2.extension import V2Extension
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.archiver.archiver import Archiver
+from etcdpy.operations.backup.archiver.entries import without_logins
+from etcdpy.operations.backup.archiver.environment import Environment, Limits
+from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
+from etcdpy.operations.backup.errors import BackupError, StoreError
+from etcdpy.operations.backup.memory_store import MemoryStore
+from etcdpy.operations.backup.moments import Moment
+from etcdpy.operations.backup.replay import replayed
 from etcdpy.server.snapshots import CONSISTENT_INDEX, TERM, database, describe
+from etcdpy.state.mvcc.compaction import SCHEDULED
+from etcdpy.state.mvcc.records import main_of
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.volume import Volume
+from etcdpy.storage.wal import EntryUnavailable
 from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.v2.extension import V2Extension
-from etcdpy.wal import EntryUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.backend import Reader
-    from etcdpy.backup.archiver.environment import BaseReader
+    from etcdpy.operations.backup.archiver.environment import BaseReader
     from etcdpy.raft.messages import Entry
     from etcdpy.server.state import State
+    from etcdpy.storage.backend import Reader
     from etcdpy.testing.simulation.backend import Database
     from etcdpy.testing.simulation.machine import Process, World
 

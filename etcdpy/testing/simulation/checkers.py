@@ -19,9 +19,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.backend import Bucket
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.requests import kind_of
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

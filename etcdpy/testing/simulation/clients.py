@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from etcdpy.auth import AuthError
-from etcdpy.mvcc.records import encode_revision
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.server.errors import CallerDeadline, ProposalDropped, TooManyRequests
+from etcdpy.state.auth import AuthError
+from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.linearizability import Call, Kind
 from etcdpy.testing.simulation.reads import read_in_steps

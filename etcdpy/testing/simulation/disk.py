@@ -1,6 +1,6 @@
 """An in-memory disk that loses unsynced data in a crash and can run out of space.
 
-It implements `etcdpy.wal.Files`. After a crash, each unsynced 512-byte sector has either its old or its new
+It implements `etcdpy.storage.wal.Files`. After a crash, each unsynced 512-byte sector has either its old or its new
 content, and each file has either its old or its new length. An unsynced directory has either its old or its
 new entries.
 """

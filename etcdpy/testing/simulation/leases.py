@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.lease import LeaseNotFound
-from etcdpy.lease.lessor import NEVER
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.proposals import Result
+from etcdpy.state.lease import LeaseNotFound
+from etcdpy.state.lease.lessor import NEVER
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.machine import STEP_S_MAX
 

@@ -13,13 +13,9 @@ from collections import deque
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from etcdpy import wal
-from etcdpy.auth.tokens import PREFIX_LETTERS, SimpleTokens
-from etcdpy.backend import Bucket
-from etcdpy.cluster.bootstrap import initial_conf_changes
-from etcdpy.cluster.urls import parse_urls
-from etcdpy.logs.logger import Logger
-from etcdpy.peer.port import PeerPort
+from etcdpy.api.peer.port import PeerPort
+from etcdpy.api.v2.extension import V2Extension
+from etcdpy.config.logs.logger import Logger
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.raft.raw_node import RawNode
@@ -29,26 +25,30 @@ from etcdpy.server.platform import Limits, MemberLoop, Platform
 from etcdpy.server.runtime import Runtime
 from etcdpy.server.scheduler import ROWS_MAX, Scheduler
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
+from etcdpy.state.auth.tokens import PREFIX_LETTERS, SimpleTokens
+from etcdpy.state.cluster.bootstrap import initial_conf_changes
+from etcdpy.state.cluster.urls import parse_urls
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
 from etcdpy.testing.simulation.checkers import MemberView, Violation
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
 from etcdpy.testing.simulation.loop import Cpu, SimLoop
 from etcdpy.testing.simulation.peers import Sender, SimLocalMember
-from etcdpy.v2.extension import V2Extension
 
 if TYPE_CHECKING:
     import asyncio
     import random
     from collections.abc import Callable
 
-    from etcdpy.backend import Backend
-    from etcdpy.backend.metrics import BackendMetrics
-    from etcdpy.backend.volume import Volume
-    from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.config.settings import Config
-    from etcdpy.http1.server import HttpServer
+    from etcdpy.net.http1.server import HttpServer
     from etcdpy.raft.messages import Ready
     from etcdpy.server.space.actions import Action
+    from etcdpy.state.cluster.bootstrap import Cluster
+    from etcdpy.storage.backend import Backend
+    from etcdpy.storage.backend.metrics import BackendMetrics
+    from etcdpy.storage.backend.volume import Volume
     from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker
     from etcdpy.testing.simulation.clock import SimClock
     from etcdpy.testing.simulation.network import SimNetwork

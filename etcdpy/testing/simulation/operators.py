@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
-from etcdpy.mvcc import MvccError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.errors import TooManyRequests
+from etcdpy.state.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
+from etcdpy.state.mvcc import MvccError
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.clients import WITHOUT_EFFECT
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdpy.mvcc import HashKV
     from etcdpy.server.proposals import Result
+    from etcdpy.state.mvcc import HashKV
     from etcdpy.testing.simulation.machine import Process, World
 
     # A sequence of requests, each as its kind and its message.

@@ -10,20 +10,20 @@ from dataclasses import replace
 from io import BytesIO
 from typing import TYPE_CHECKING
 
+from etcdpy.api.v2.extension import V2Extension
 from etcdpy.proto.rpc_pb2 import LeaseKeepAliveRequest
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot, describe
 from etcdpy.testing.simulation.backend import Database
-from etcdpy.v2.extension import V2Extension
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
 
-    from etcdpy.backend import BackendError
     from etcdpy.raft.messages import Message
     from etcdpy.server.peer_api import Respond
+    from etcdpy.storage.backend import BackendError
     from etcdpy.testing.simulation.machine import Process
 
 # Later marshal formats depend on reference counts, which would make the snapshot size nondeterministic.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.mvcc import Compacted
+from etcdpy.state.mvcc import Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,14 +18,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from etcdpy.backend import Bucket
-from etcdpy.cluster import Member
-from etcdpy.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.config.settings import Config
 from etcdpy.raft.messages import Message, Role
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.reports import has_room
+from etcdpy.state.cluster import Member
+from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
+from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation import backups, bulk
 from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
 from etcdpy.testing.simulation.clients import Client, GroupClient, History, Workload

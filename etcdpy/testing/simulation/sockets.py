@@ -9,7 +9,7 @@ from collections import deque
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.http1.listening import KEEPALIVE
+from etcdpy.net.http1.listening import KEEPALIVE
 
 if TYPE_CHECKING:
     from etcdpy.testing.simulation.loop import SimLoop

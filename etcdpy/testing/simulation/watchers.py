@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
+from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.testing.simulation.checkers import Violation
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
-    from etcdpy.mvcc.watch_events import EncodedEvents
-    from etcdpy.mvcc.watcher import Watcher
+    from etcdpy.state.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watcher import Watcher
     from etcdpy.testing.simulation.checkers import StoreChecker
     from etcdpy.testing.simulation.clock import SimClock
     from etcdpy.testing.simulation.machine import Process

@@ -1,0 +1,223 @@
+"""HTTP client for requests to other members that are not Raft messages.
+
+`peer.leader_requests` defines the requests to the leader, and which responses are final or cause a retry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
+from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
+from etcdpy.server.space.reports import SPACE_PATH, SpaceReport
+from etcdpy.state.cluster.member import MalformedMember
+from etcdpy.state.cluster.version import BadVersion, Version
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping
+
+    from etcdpy.api.peer.forwarded_calls import Post
+    from etcdpy.api.peer.local_member import LocalMember
+    from etcdpy.net.http1.client import ClientResponse, HttpClient
+    from etcdpy.server.background.corruption_check import PeerHash
+    from etcdpy.server.member import Member
+    from etcdpy.state.cluster.member import Member as ClusterMember
+
+T = TypeVar("T")
+
+VERSION_TIMEOUT_S = 2.0
+SPACE_TIMEOUT_S = 2.0
+METRICS_BYTES_MAX = 16 << 20
+# Hashing a large store is slow.
+HASH_TIMEOUT_S = 60.0
+# The gRPC message size limit, because a LeaseTimeToLive response may list every key in the store.
+LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
+
+
+class PeerCalls(LeaderRequests):
+    """Implements `server.runtime.PeerCalls` over HTTP."""
+
+    def __init__(self, member: Member, client: HttpClient, local_member: LocalMember) -> None:
+        super().__init__(member, self)
+        self._client = client
+        self._local_member = local_member
+        self._loop = asyncio.get_running_loop()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._is_stopped = False
+
+    @property
+    def _headers(self) -> dict[str, str]:
+        return identity_headers(self._member.cluster_id, self._member.history.id)
+
+    # Implements `LeaderLink`.
+
+    def post(
+        self,
+        member_id: int,
+        request: Post,
+        parse: Callable[[int, bytes], T | None],
+        timeout_s: float,
+        done: Callable[[T | None], None],
+    ) -> Callable[[], object]:
+        """Send a request, and call `done` with the parsed response or None. Return a cancel function."""
+
+        async def send() -> None:
+            if member_id == self._local_member.member_id:  # we became leader after the request was queued
+                done(await self._serve_here(request, parse, timeout_s))
+                return
+            leader = self._member.state.membership.get(member_id)
+            headers = {**self._headers, "Authorization": request.token} if request.token else self._headers
+            urls = () if leader is None else leader.peer_urls
+            ask = partial(
+                self._client.request,
+                "POST",
+                path=request.path,
+                body=request.data,
+                headers=headers,
+                seconds=timeout_s,
+                bytes_max=LEADER_RESPONSE_BYTES_MAX,
+            )
+            done(await try_urls(self._client, urls, ask, parse))
+
+        return self._spawn(send()).cancel
+
+    async def _serve_here(
+        self, request: Post, parse: Callable[[int, bytes], T | None], timeout_s: float
+    ) -> T | None:
+        responses: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
+        serve_request(self._local_member, request, lambda status, body: responses.put_nowait((status, body)))
+        try:
+            async with asyncio.timeout(timeout_s):
+                return parse(*await responses.get())
+        except TimeoutError:
+            return None
+
+    def spare_connections(self, member_id: int) -> int:
+        """Return the number of idle connections to a member, minus those that are being opened."""
+        leader = self._member.state.membership.get(member_id)
+        return 0 if leader is None else sum(map(self._client.spare_connections, leader.peer_urls))
+
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
+        """Run a callback after a delay, unless `stop` has been called by then."""
+        if delay_s:
+            self._loop.call_later(delay_s, self._run, callback)
+        else:
+            self._loop.call_soon(self._run, callback)
+
+    def _run(self, callback: Callable[[], None]) -> None:
+        if not self._is_stopped:
+            callback()
+
+    # Requests to all other members.
+
+    def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
+        """Request /version from each other member."""
+        self._spawn(self._collect(lambda peer: self._fetch_version(peer.peer_urls), done))
+
+    def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
+        """Request /members/hashkv from each other member."""
+        self._spawn(self._collect(lambda peer: self._fetch_hash(peer.peer_urls, revision), done))
+
+    def fetch_space(
+        self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
+    ) -> None:
+        """Request /etcdpy/space from each peer. With `needs_size`, read /metrics of peers that lack it."""
+        self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
+
+    async def _collect(
+        self,
+        fetch: Callable[[ClusterMember], Coroutine[object, object, T | None]],
+        done: Callable[[Mapping[int, T | None]], None],
+    ) -> None:
+        """Call `fetch` with each other member, and `done` with the results by member id."""
+        members = self._member.state.membership.members
+        others = [member for member in members if member.id != self._member.member_id]
+        results = await asyncio.gather(*(fetch(member) for member in others))
+        by_id = {member.id: result for member, result in zip(others, results, strict=True)}
+        self._member.run(lambda: done(by_id))
+
+    async def _fetch_version(self, urls: tuple[str, ...]) -> Version | None:
+        versions = await fetch_version_fields(self._client, urls, self._headers)
+        return None if versions is None else parse_version(versions.get("etcdserver"))
+
+    async def _fetch_hash(self, urls: tuple[str, ...], revision: int) -> PeerHash | None:
+        body = json.dumps({"revision": revision}).encode()
+
+        def ask(url: str) -> Awaitable[ClientResponse]:
+            path = "/members/hashkv"
+            return self._client.request("GET", url, path, body, self._headers, seconds=HASH_TIMEOUT_S)
+
+        return await try_urls(self._client, urls, ask, lambda status, answer: parse_hash(answer))
+
+    async def _fetch_space(self, peer: ClusterMember, needs_size: bool) -> SpaceReport | None:
+        get = partial(self._client.request, "GET", seconds=SPACE_TIMEOUT_S)
+        ask = partial(get, path=SPACE_PATH, headers=self._headers)
+        report = await try_urls(self._client, peer.peer_urls, ask, SpaceReport.from_response)
+        if report is None or report.size_bytes is not None or not needs_size:
+            return report
+        ask = partial(get, path="/metrics", bytes_max=METRICS_BYTES_MAX)
+        return await try_urls(self._client, peer.client_urls, ask, SpaceReport.from_metrics) or report
+
+    def _spawn(self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def stop(self) -> None:
+        """Cancel all pending requests."""
+        self._is_stopped = True
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def try_urls(
+    client: HttpClient,
+    urls: tuple[str, ...],
+    ask: Callable[[str], Awaitable[ClientResponse]],
+    parse: Callable[[int, bytes], T | None],
+) -> T | None:
+    """Send a request to a member's URLs in turn. Return the first response that `parse` accepts, or None.
+
+    URLs whose last request failed are tried last, so that a dead one does not delay every request. A member
+    with a different history id is treated as unreachable.
+    """
+    for url in sorted(urls, key=client.has_failed):
+        try:
+            answer = await ask(url)
+            if answer.status == 412 and answer.text == HISTORY_MISMATCH:
+                continue
+            parsed = parse(answer.status, answer.body)
+        except (OSError, ValueError, DecodeError, MalformedMember):
+            continue
+        if parsed is not None:
+            return parsed
+    return None
+
+
+async def fetch_version_fields(
+    client: HttpClient, urls: tuple[str, ...], headers: Mapping[str, str] | None = None
+) -> Mapping[str, object] | None:
+    """Request /version from a member's URLs in turn. Return the first JSON object, None if there is none."""
+
+    def parse(status: int, body: bytes) -> Mapping[str, object] | None:
+        parsed = json.loads(body)
+        return parsed if isinstance(parsed, dict) else None
+
+    ask = partial(client.request, "GET", path="/version", headers=headers, seconds=VERSION_TIMEOUT_S)
+    return await try_urls(client, urls, ask, parse)
+
+
+def parse_version(text: object) -> Version | None:
+    """Parse a version from a JSON value. Return None if it is invalid."""
+    try:
+        return Version.parse(text) if isinstance(text, str) else None
+    except BadVersion:
+        return None

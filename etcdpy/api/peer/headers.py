@@ -1,0 +1,91 @@
+"""HTTP headers of requests between members, and the checks of the sender's version and ids."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.errors import Refused
+from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
+from etcdpy.server.history import NO_HISTORY
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+# Header names are in lower case, which is how `etcdpy.net.http1` delivers them.
+SERVER_FROM = "x-server-from"
+SERVER_VERSION = "x-server-version"
+MIN_VERSION = "x-min-cluster-version"
+CLUSTER_ID = "x-etcd-cluster-id"
+PEER_URLS = "x-peerurls"
+RAFT_TO = "x-raft-to"
+# Header of a snapshot request with `Database.records_page` in hexadecimal. etcd and earlier releases ignore
+# it.
+RECORDS_PAGE = "x-etcdpy-records-page"
+# Header with the sender's history id in hexadecimal, if it has one (see `server.history`).
+HISTORY_ID = "x-etcdpy-history-id"
+HISTORY_MISMATCH = "history ID mismatch"
+
+# The version that etcd assumes if the header is missing. It is too old, so such a peer is refused.
+_VERSION_DEFAULT = "2.0.0"
+_VERSION = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:[-+].*)?$")
+
+# The first etcd release that supports both kinds of stream.
+OLDEST_STREAM_VERSION = (2, 1)
+
+
+def major_minor(version: str) -> tuple[int, int] | None:
+    """Return (major, minor) of `MAJOR.MINOR.PATCH[-pre]`, or None for any other text."""
+    match = _VERSION.match(version)
+    return (int(match[1]), int(match[2])) if match else None
+
+
+def check_request(headers: Mapping[str, str], cluster_id: int) -> None:
+    """Check the sender's version and cluster id. Every `/raft` request has to pass this check first.
+
+    Raises:
+        Refused: 412 with etcd's text.
+    """
+    sender = major_minor(headers.get(SERVER_VERSION, _VERSION_DEFAULT))
+    sender_minimum = major_minor(headers.get(MIN_VERSION, _VERSION_DEFAULT))
+    local = major_minor(ETCD_VERSION)
+    minimum = major_minor(MIN_CLUSTER_VERSION)
+    assert local is not None, ETCD_VERSION
+    assert minimum is not None, MIN_CLUSTER_VERSION
+    if sender is None or sender_minimum is None or sender < minimum or sender_minimum > local:
+        raise Refused(412, "incompatible version")
+    if headers.get(CLUSTER_ID, "").lower() != f"{cluster_id:x}":
+        raise Refused(412, "cluster ID mismatch")
+
+
+def request_headers(member_id: int, cluster_id: int, peer_urls: list[str]) -> dict[str, str]:
+    """Return the headers of our `/raft` requests."""
+    return {
+        SERVER_FROM: f"{member_id:x}",
+        SERVER_VERSION: ETCD_VERSION,
+        MIN_VERSION: MIN_CLUSTER_VERSION,
+        CLUSTER_ID: f"{cluster_id:x}",
+        PEER_URLS: ",".join(peer_urls),
+    }
+
+
+def identity_headers(cluster_id: int, history_id: int) -> dict[str, str]:
+    """Return the headers with our cluster id and, if it is known, our history id."""
+    headers = {CLUSTER_ID: f"{cluster_id:x}"}
+    if history_id:
+        headers[HISTORY_ID] = f"{history_id:x}"
+    return headers
+
+
+def history_of(headers: Mapping[str, str], cluster_id: int) -> int:
+    """Return the history id in the headers, or `NO_HISTORY` if it is absent or the cluster id differs."""
+    if HISTORY_ID not in headers or parse_id(headers.get(CLUSTER_ID, "")) != cluster_id:
+        return NO_HISTORY
+    return parse_id(headers[HISTORY_ID]) or NO_HISTORY
+
+
+def parse_id(text: str) -> int | None:
+    """Parse a hexadecimal member or cluster id. Return None if the text is invalid."""
+    if not re.fullmatch(r"[0-9a-fA-F]{1,16}", text):
+        return None
+    return int(text, 16)

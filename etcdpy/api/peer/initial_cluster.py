@@ -1,0 +1,215 @@
+"""Find the cluster of a member that has no data yet, using DNS, the discovery service and other members.
+
+A member of a new cluster derives the cluster from its flags, and also fetches the member list from its peers.
+If that list shows it as already started, it has lost its data and must not start as a new member. A member
+that joins an existing cluster fetches the member list, compares it with its flags (in `cluster.bootstrap`),
+and checks that its release is compatible with the cluster version.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.calls import fetch_version_fields, parse_version
+from etcdpy.api.peer.discovery import find_by_discovery
+from etcdpy.api.peer.headers import CLUSTER_ID, parse_id
+from etcdpy.api.peer.srv_discovery import find_by_srv
+from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
+from etcdpy.config.unsupported import NotSupported
+from etcdpy.config.validation import check_initial_cluster
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.srv_records import DnsResolver
+from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.state.cluster.bootstrap import (
+    BootstrapError,
+    Cluster,
+    check_advertised_urls,
+    check_local_name,
+    check_not_bootstrapped,
+    join_cluster,
+    new_cluster,
+)
+from etcdpy.state.cluster.member import MalformedMember, decode_members
+from etcdpy.state.cluster.urls import Url, format_initial_cluster
+from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, Version
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.api.peer.tls import PeerTls
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.net.srv_records import SrvResolver
+    from etcdpy.state.cluster import Member
+
+NEW_CLUSTER_TIMEOUT_S = 1.0
+JOIN_TIMEOUT_S = 10.0
+# How long to retry DNS lookups, because a host name may resolve only after its machine has started.
+RESOLVE_TIMEOUT_S = 30.0
+RESOLVE_RETRY_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class RunningCluster:
+    """The cluster id and the members in a response of GET /members."""
+
+    cluster_id: int
+    members: list[Member]
+
+
+async def find_cluster(
+    config: Config, log: Logger, tls: PeerTls | None = None, srv: SrvResolver | None = None
+) -> Cluster:
+    """Return the cluster of a member that has no data yet, from its flags, DNS, discovery or other members.
+
+    Raises:
+        ConfigError: there is no initial cluster.
+        BootstrapError: the settings contradict each other or the running cluster.
+    """
+    if config.discovery_srv:
+        found = await find_by_srv(config, log, srv or DnsResolver())
+        # Store the result as if --initial-cluster had been given: the first log entries derive from it.
+        config.initial_cluster = format_initial_cluster(found)
+        if tls is not None and not config.peer_trusted_ca_file:
+            tls.set_server_name(config.discovery_srv)
+    elif config.discovery:
+        raise NotSupported(
+            "--discovery is not supported for a new member: the discovery service of v2 is gone. "
+            f"Use {DISCOVERY_REPLACEMENT} instead"
+        )
+    elif config.discovery_endpoints:
+        if config.is_joining:
+            raise BootstrapError("discovery URL should not be set when joining existing initial cluster")
+        # The member ids are derived from this token.
+        config.initial_cluster_token = config.discovery_token
+        found = await find_by_discovery(config, log)
+        config.initial_cluster = format_initial_cluster(found)
+    else:
+        found = check_initial_cluster(config)
+    urls = {name: [str(url) for url in listed] for name, listed in found.items()}
+    check_local_name(urls, config.name)
+    advertised = [str(url) for url in config.initial_advertise_peer_urls]
+    client = HttpClient(None if tls is None else tls.client_context)
+    try:
+        if config.is_joining:
+            return await _join(config, client, urls, log)
+        await asyncio.to_thread(check_advertised_urls, advertised, urls, config.name, resolve_url)
+        cluster = new_cluster(urls, config.initial_cluster_token, config.name)
+        requests = (
+            fetch_members(client, member.peer_urls, NEW_CLUSTER_TIMEOUT_S) for member in cluster.others
+        )
+        for running in await asyncio.gather(*requests):
+            if running is not None:
+                check_not_bootstrapped(cluster.local, running.members)
+        return cluster
+    finally:
+        await client.close()
+
+
+async def _join(config: Config, client: HttpClient, urls: dict[str, list[str]], log: Logger) -> Cluster:
+    others = sorted(url for name, listed in urls.items() if name != config.name for url in listed)
+    running: RunningCluster | None = None
+    for url in others:
+        running = await fetch_members(client, [url], JOIN_TIMEOUT_S)
+        if running is not None:
+            break
+        log.warn("failed to get cluster response", address=url + "/members")
+    if running is None:
+        raise BootstrapError(
+            "cannot fetch cluster info from peer urls: "
+            "could not retrieve cluster information from the given URLs"
+        )
+    cluster = await asyncio.to_thread(
+        join_cluster, urls, config.name, running.cluster_id, running.members, resolve_url
+    )
+    if not await is_version_reported(client, cluster.others, log):
+        raise BootstrapError("incompatible with current running cluster")
+    if sum(member.is_learner for member in running.members) > config.max_learners:
+        raise BootstrapError("membership: too many learner members in cluster")
+    return cluster
+
+
+async def is_version_reported(client: HttpClient, others: Sequence[Member], log: Logger) -> bool:
+    """Return whether any of `others` reports the cluster version.
+
+    Raises:
+        BootstrapError: the reported version is not supported.
+    """
+    local = Version.parse(ETCD_VERSION).without_patch
+    lowest = MIN_CLUSTER_VERSION
+    if await _is_downgrading(client, others):
+        lowest = local = Version(local.major, local.minor + 1)
+    responses = await asyncio.gather(*(fetch_version_fields(client, member.peer_urls) for member in others))
+    is_reported = False
+    for member, fields in zip(others, responses, strict=True):
+        version = None if fields is None else parse_version(fields.get("etcdcluster"))
+        if version is None:
+            continue
+        is_reported = True
+        if not lowest <= version.without_patch <= local:
+            log.warn("unsupported cluster version", peer=f"{member.id:x}", version=str(version))
+            raise BootstrapError("incompatible with current running cluster")
+    return is_reported
+
+
+async def _is_downgrading(client: HttpClient, others: Sequence[Member]) -> bool:
+    for member in others:
+        for url in member.peer_urls:
+            response = await _get(client, url, "/downgrade/enabled", NEW_CLUSTER_TIMEOUT_S)
+            if response is not None and response[1] in (b"true", b"false"):
+                return response[1] == b"true"
+    return False
+
+
+async def fetch_members(client: HttpClient, urls: Iterable[str], timeout_s: float) -> RunningCluster | None:
+    """Request /members from each URL in turn. Return the first valid response, None if there is none."""
+    for url in urls:
+        answer = await _get(client, url, "/members", timeout_s)
+        if answer is None or answer[0] is None:
+            continue
+        try:
+            return RunningCluster(answer[0], decode_members(answer[1]))
+        except MalformedMember:
+            continue
+    return None
+
+
+async def _get(client: HttpClient, url: str, path: str, timeout_s: float) -> tuple[int | None, bytes] | None:
+    """Return the cluster id (None if absent) and body of a 200 response, or None on any failure."""
+    try:
+        answer = await client.request("GET", url, path, seconds=timeout_s)
+    except OSError:
+        return None
+    return None if answer.status != 200 else (parse_id(answer.headers.get(CLUSTER_ID, "")), answer.body)
+
+
+def resolve_url(text: str) -> str:
+    """Replace the host name in a URL with its IP address. Blocks, and retries failed lookups.
+
+    Raises:
+        OSError: the name still does not resolve after the timeout.
+    """
+    url = Url.parse(text)
+    if url.is_unix or url.host == "localhost":
+        return text
+    deadline = time.monotonic() + RESOLVE_TIMEOUT_S
+    while True:
+        try:
+            found = socket.getaddrinfo(url.host, url.port, proto=socket.IPPROTO_TCP)
+        except UnicodeError as error:  # a DNS label is empty or too long
+            raise OSError(f"lookup {url.host}: {error}") from error
+        except OSError:
+            if time.monotonic() >= deadline:
+                raise
+            time.sleep(RESOLVE_RETRY_S)
+        else:
+            host = found[0][4][0]
+            return (
+                f"{url.scheme}://[{host}]:{url.port}"
+                if ":" in str(host)
+                else f"{url.scheme}://{host}:{url.port}"
+            )

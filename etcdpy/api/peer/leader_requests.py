@@ -1,0 +1,114 @@
+"""Encode the requests that a follower forwards to the leader, and parse the responses. No I/O.
+
+`peer.forwarded_calls` queues and retries the requests, and `peer.calls` sends them over HTTP.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.forwarded_calls import RENEW, ForwardedCalls, Post
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
+from etcdpy.server import renewal_batches
+from etcdpy.server.background.corruption_check import PeerHash
+from etcdpy.server.errors import LearnerNotReady
+from etcdpy.server.proposals import Result
+from etcdpy.state.cluster.member import decode_members
+from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.peer.forwarded_calls import LeaderLink
+    from etcdpy.api.peer.local_member import LeaderHandlers
+    from etcdpy.server.member import Member
+    from etcdpy.server.proposals import Done
+
+TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
+
+
+class LeaderRequests:
+    """Implements `server.member_api.Forwarding`. `link` sends the requests."""
+
+    def __init__(self, member: Member, link: LeaderLink) -> None:
+        self._member = member
+        self._forwarded = ForwardedCalls(member, link)
+
+    def leader_changed(self, leader_id: int) -> None:
+        """Cancel the requests to the former leader; they are sent again to the new one."""
+        self._forwarded.leader_changed(leader_id)
+
+    def renew_lease(self, lease_id: int, done: Done) -> None:
+        """Forward a LeaseKeepAlive request."""
+        self._forwarded.renew(lease_id, done)
+
+    def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
+        """Forward a LeaseTimeToLive request."""
+
+        def parse(status: int, body: bytes) -> Result | None:
+            revision = self._member.state.store.revision
+            if status == 404:
+                return Result(pb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1), revision=revision)
+            if status != 200:
+                return None
+            response = LeaseInternalResponse.FromString(body).LeaseTimeToLiveResponse
+            response.ClearField("header")
+            return Result(response, revision=revision)
+
+        # Drop the client's unknown fields, which an etcd 3.5 or 3.6 leader may reject.
+        known = pb.LeaseTimeToLiveRequest(ID=request.ID, keys=request.keys)
+        data = LeaseInternalRequest(LeaseTimeToLiveRequest=known).SerializeToString()
+        self._forwarded.send(Post(TIME_TO_LIVE, data), parse, done)
+
+    def promote(self, member_id: int, token: str, done: Done) -> None:
+        """Forward a MemberPromote request.
+
+        If the leader refuses with a status other than 404 or 412, the request times out, as it does in etcd.
+        """
+
+        def parse(status: int, body: bytes) -> Result | None:
+            if status == 200:
+                members = [
+                    pb.Member(
+                        ID=member.id,
+                        name=member.name,
+                        peerURLs=member.peer_urls,
+                        clientURLs=member.client_urls,
+                        isLearner=member.is_learner,
+                    )
+                    for member in decode_members(body)
+                ]
+                return Result(pb.MemberPromoteResponse(members=members))
+            if status == 404:
+                return Result(error=MemberNotFound())
+            if status == 412:
+                not_ready = b"in sync with leader" in body
+                return Result(error=LearnerNotReady() if not_ready else MemberNotLearner())
+            return None
+
+        self._forwarded.send(Post(f"{PROMOTE}{member_id}", b"", token), parse, done)
+
+
+def serve_request(leader: LeaderHandlers, request: Post, done: Callable[[int, bytes], None]) -> None:
+    """Serve a forwarded request with a leader in this process, and call `done(status, body)`."""
+    if request.path == renewal_batches.PATH:
+        leader.renew_leases(request.data, done)
+    elif request.path == RENEW:
+        leader.renew_lease(request.data, done)
+    elif request.path == TIME_TO_LIVE:
+        leader.lease_time_to_live(request.data, done)
+    else:
+        leader.promote(int(request.path.removeprefix(PROMOTE)), request.token, done)
+
+
+def parse_hash(body: bytes) -> PeerHash | None:
+    """Parse the response of GET /members/hashkv. Return None if it is invalid."""
+    try:
+        parsed = json.loads(body)
+        return PeerHash(
+            int(parsed["hash"]), int(parsed["header"]["revision"]), int(parsed.get("compact_revision", 0))
+        )
+    except (ValueError, KeyError, TypeError):
+        return None

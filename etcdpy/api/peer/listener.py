@@ -1,0 +1,330 @@
+"""Serve the requests of other members, with one handler for each path of the peer port.
+
+The statuses, error texts and order of checks match etcd's exactly, because etcd members compare response
+bodies. The only addition is the history id check. It runs first, because a later check could return 410
+(removed member), which makes the sender exit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.errors import Refused
+from etcdpy.api.peer.headers import (
+    CLUSTER_ID,
+    HISTORY_MISMATCH,
+    PEER_URLS,
+    RAFT_TO,
+    RECORDS_PAGE,
+    SERVER_FROM,
+    SERVER_VERSION,
+    check_request,
+    history_of,
+    identity_headers,
+    parse_id,
+)
+from etcdpy.api.peer.metrics import UNKNOWN_PEER
+from etcdpy.api.peer.remote_member import STREAM_KINDS
+from etcdpy.net.http1.http1_request import Http1Request
+from etcdpy.net.http1.limits import HttpLimits
+from etcdpy.net.http1.messages import BodyError, Response
+from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
+from etcdpy.net.http1.server import HttpServer
+from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.errors import MalformedMessage
+from etcdpy.raft.messages import MessageType
+from etcdpy.server import renewal_batches
+from etcdpy.server.descriptors import peer_connections_max
+from etcdpy.server.history import is_foreign
+from etcdpy.server.snapshots import BadSnapshot
+from etcdpy.server.space.reports import SPACE_PATH
+from etcdpy.state.cluster.founding import FOUNDING_PATH
+from etcdpy.storage.backend import BackendError
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from etcdpy.api.peer.local_member import LocalMember
+    from etcdpy.api.peer.tls import PeerTls
+    from etcdpy.api.peer.transport import PeerTransport
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.net.http1.messages import Body, Handler, Request
+
+# A pipeline message contains at most a few entries of about 1 MiB.
+PIPELINE_BYTES_MAX = 64 * 1024 * 1024
+SNAPSHOT_ENVELOPE_BYTES_MAX = 64 * 1024 * 1024
+SMALL_BODY_BYTES_MAX = 64 * 1024
+# A snapshot upload is aborted if no data arrives for this time.
+SNAPSHOT_READ_TIMEOUT_S = 10.0
+ADDRESS_REFUSED = "the address from which you connect does not match the names in your peer certificate\n"
+
+
+class PeerListener:
+    """The HTTP handlers of one member's peer port."""
+
+    def __init__(
+        self, local_member: LocalMember, transport: PeerTransport, log: Logger, tls: PeerTls | None = None
+    ) -> None:
+        self._local_member = local_member
+        self._tls = tls
+        self._transport = transport
+        self._log = log
+        self._routes: dict[str, tuple[str, Handler]] = {
+            "/raft": ("POST", self._pipeline),
+            "/raft/snapshot": ("POST", self._snapshot),
+            "/raft/probing": ("GET", self._probing),
+            "/members": ("GET", self._members),
+            "/members/hashkv": ("GET", self._hash_kv),
+            "/leases": ("POST", self._leases),
+            "/leases/internal": ("POST", self._leases_internal),
+            renewal_batches.PATH: ("POST", self._renewal_batch),
+            SPACE_PATH: ("GET", self._space),
+            FOUNDING_PATH: ("GET", self._founding),
+            "/downgrade/enabled": ("GET", self._downgrade_enabled),
+            "/version": ("GET", self._version),
+        }
+        self.server = HttpServer(
+            self.handle, self._report, HttpLimits(connections_max=peer_connections_max())
+        )
+
+    def _report(self, error: Exception) -> None:
+        self._log.error("failed to handle a request of a peer", error=repr(error))
+
+    async def handle(self, request: Request) -> Response | None:
+        """Check the caller's address and call the handler of the path."""
+        assert request.transport is not None, "a request without a connection"
+        if self._tls is not None and not await self._tls.is_address_allowed(request.transport):
+            return Response(401, ADDRESS_REFUSED)  # not 403, which means "member removed"
+        path = request.path
+        if path.startswith("/raft/stream/"):
+            route: tuple[str, Handler] | None = ("GET", self._stream)
+        elif path.startswith("/members/promote/"):
+            route = ("POST", self._promote)
+        else:
+            route = self._routes.get(path)
+        if route is None:
+            return not_found()
+        method, handler = route
+        if request.method != method:
+            return method_not_allowed(method)
+        try:
+            self._check_history(request)
+            return await handler(request)
+        except Refused as refused:
+            headers = self._cluster_header()
+            if refused.text.startswith("{"):
+                return Response(refused.status, refused.text, f"{JSON}; charset=utf-8", headers)
+            return error_response(refused.status, refused.text, headers)
+
+    def _check_history(self, request: Request) -> None:
+        if is_foreign(self._local_member.history.id, self._history_of(request)):
+            raise Refused(412, HISTORY_MISMATCH)
+
+    def _history_of(self, request: Request) -> int:
+        return history_of(request.headers, self._local_member.cluster_id)
+
+    # Raft messages.
+
+    async def _pipeline(self, request: Request) -> Response | None:
+        self._check_sender(request)
+        body = await request.body.read(PIPELINE_BYTES_MAX)
+        self._check_history(request)  # our history id may have been set while reading the body
+        try:
+            message = raft_codec.decode_message(body)
+        except MalformedMessage as error:
+            self._transport.metrics.peer(UNKNOWN_PEER).received_failures += 1
+            raise Refused(400, "error unmarshalling raft message") from error
+        if self._transport.find(message.from_) is not None:
+            self._transport.metrics.peer(message.from_).received_bytes += len(body)
+        if self._local_member.is_removed(message.from_) or message.to != self._local_member.member_id:
+            raise Refused(500, "error processing raft message")
+        self._local_member.step(message)
+        return Response(204, headers=self._cluster_header())
+
+    async def _stream(self, request: Request) -> Response | None:
+        headers = request.headers
+        check_request(headers, self._local_member.cluster_id)
+        kind, _, caller = request.path.removeprefix("/raft/stream/").partition("/")
+        if kind not in STREAM_KINDS:
+            raise Refused(404, "invalid path")
+        caller_id = parse_id(caller)
+        if caller_id is None:
+            raise Refused(404, "invalid from")
+        if self._local_member.is_removed(caller_id):
+            raise Refused(410, "removed member")
+        remote = self._transport.find(caller_id)
+        if remote is None:
+            self._add_unconfigured(request)
+            raise Refused(404, "error sender not found")
+        if parse_id(headers.get(RAFT_TO, "")) != self._local_member.member_id:
+            raise Refused(412, "to field mismatch")
+        if remote.is_blocked:
+            raise Refused(503, "blocked")
+        assert isinstance(request, Http1Request), "streams need HTTP/1.1"
+        await request.start_response({**self._cluster_header(), SERVER_VERSION: ETCD_VERSION})
+        writer = remote.attach(kind, request.take_transport())
+        request.on_half_close = writer.abort  # the peer has stopped reading
+        remote.check_history(self._history_of(request))
+        try:
+            await writer.closed
+        finally:
+            remote.detach(kind, writer)
+        return None
+
+    async def _snapshot(self, request: Request) -> Response | None:
+        self._check_sender(request)
+        upload = _SnapshotUpload(request.body)
+        try:
+            length = int.from_bytes(await upload.read(8), "big")
+            if length > SNAPSHOT_ENVELOPE_BYTES_MAX:
+                raise MalformedMessage(f"an envelope of {length} bytes")
+            message = raft_codec.decode_message(await upload.read(length))
+        except (MalformedMessage, BodyError, TimeoutError) as error:
+            raise Refused(400, f"failed to decode raft message ({error})") from error
+        if message.type is not MessageType.SNAP:
+            raise Refused(400, "wrong raft message type")
+        transfers = self._transport.metrics.peer(message.from_).received_snapshots
+        now, ok = asyncio.get_running_loop().time, False
+        started = now()
+        transfers.under_way += 1
+        try:
+            records_page = parse_id(request.headers.get(RECORDS_PAGE, ""))
+            history_id = self._history_of(request)
+            await self._local_member.receive_snapshot(message, upload.rest(), records_page, history_id)
+            ok = True
+        except (OSError, BackendError, BadSnapshot, BodyError) as error:
+            self._log.error("failed to save an incoming database snapshot", error=str(error))
+            raise Refused(500, f"failed to save KV snapshot ({error})") from error
+        finally:
+            transfers.finish(ok, now() - started)
+        return Response(204, headers=self._cluster_header())
+
+    def _check_sender(self, request: Request) -> None:
+        check_request(request.headers, self._local_member.cluster_id)
+        sender = parse_id(request.headers.get(SERVER_FROM, ""))
+        remote = None if sender is None else self._transport.find(sender)
+        if remote is not None and remote.is_blocked:
+            raise Refused(503, "blocked")
+        self._add_unconfigured(request)
+
+    def _add_unconfigured(self, request: Request) -> None:
+        """Store the URLs of a sender that is not in our configuration yet, so that we can respond to it."""
+        sender = parse_id(request.headers.get(SERVER_FROM, ""))
+        urls = [url for url in request.headers.get(PEER_URLS, "").split(",") if url]
+        if sender is not None and urls:
+            self._transport.add_unconfigured(sender, urls)
+
+    # Other requests.
+
+    async def _probing(self, request: Request) -> Response | None:
+        now = datetime.now(UTC).isoformat().replace("+00:00", "Z")
+        body = json.dumps({"OK": True, "Now": now}, separators=(",", ":")) + "\n"
+        return Response(200, body, JSON, self._cluster_header() if CLUSTER_ID in request.headers else {})
+
+    async def _members(self, request: Request) -> Response | None:
+        return Response(200, self._local_member.members_json(), JSON, self._cluster_header())
+
+    async def _version(self, request: Request) -> Response | None:
+        return Response(200, self._local_member.version_json(), JSON)
+
+    async def _founding(self, request: Request) -> Response | None:
+        return Response(200, self._local_member.founding_json(), JSON)
+
+    async def _space(self, request: Request) -> Response | None:
+        if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":
+            raise Refused(412, "cluster ID mismatch")
+        return Response(200, self._local_member.space_json(), JSON)
+
+    async def _hash_kv(self, request: Request) -> Response | None:
+        cluster = request.headers.get(CLUSTER_ID)
+        if cluster is not None and cluster.lower() != f"{self._local_member.cluster_id:x}":
+            raise Refused(412, "cluster ID mismatch")
+        try:
+            parsed = json.loads(await request.body.read(SMALL_BODY_BYTES_MAX))
+            revision = int(parsed.get("revision", 0))
+        except (ValueError, AttributeError, TypeError) as error:
+            raise Refused(400, "error unmarshalling request") from error
+        response = await _response_of(lambda done: self._local_member.hash_kv(revision, done), JSON)
+        response.headers.update(self._cluster_header())
+        return response
+
+    async def _leases(self, request: Request) -> Response | None:
+        body = await request.body.read(SMALL_BODY_BYTES_MAX)
+        return await _response_of(lambda done: self._local_member.renew_lease(body, done))
+
+    async def _renewal_batch(self, request: Request) -> Response | None:
+        body = await request.body.read(SMALL_BODY_BYTES_MAX)
+        renew = self._local_member.renew_leases
+        return await _response_of(lambda done: renew(body, done), "application/octet-stream")
+
+    async def _leases_internal(self, request: Request) -> Response | None:
+        body = await request.body.read(SMALL_BODY_BYTES_MAX)
+        return await _response_of(lambda done: self._local_member.lease_time_to_live(body, done))
+
+    async def _promote(self, request: Request) -> Response | None:
+        text = request.path.removeprefix("/members/promote/")
+        if not text.isascii() or not text.isdigit() or int(text) >= 1 << 64:
+            raise Refused(404, f"member {text} not found in cluster")
+        token = request.headers.get("authorization", "")
+        return await _response_of(lambda done: self._local_member.promote(int(text), token, done), JSON)
+
+    async def _downgrade_enabled(self, request: Request) -> Response | None:
+        response = await _response_of(self._local_member.downgrade_enabled, "text/plain")
+        response.headers.update(self._cluster_header())
+        return response
+
+    def _cluster_header(self) -> dict[str, str]:
+        return identity_headers(self._local_member.cluster_id, self._local_member.history.id)
+
+
+async def _response_of(
+    call: Callable[[Callable[[int, bytes], None]], None], content_type: str = "application/protobuf"
+) -> Response:
+    """Invoke `call` with a (status, body) callback, and return the result as a response."""
+    completed: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
+
+    def done(status: int, body: bytes) -> None:
+        if not completed.done():
+            completed.set_result((status, body))
+
+    call(done)
+    status, body = await completed
+    if status != 200:
+        raise Refused(status, body.decode())
+    return Response(200, body, content_type)
+
+
+class _SnapshotUpload:
+    """Reads the body of a snapshot request: a Raft message, followed by the database."""
+
+    def __init__(self, body: Body) -> None:
+        self._body = body
+        self._buffer = b""
+
+    async def read(self, size: int) -> bytes:
+        """Return the next `size` bytes. Raises TimeoutError and BodyError."""
+        pieces, missing = [self._buffer], size - len(self._buffer)
+        while missing > 0:
+            piece = await self._read_some()
+            if not piece:
+                raise BodyError("unexpected EOF")
+            pieces.append(piece)
+            missing -= len(piece)
+        data = b"".join(pieces)
+        self._buffer = data[size:]
+        return data[:size]
+
+    async def rest(self) -> AsyncIterator[bytes]:
+        """Yield the remaining bytes."""
+        piece, self._buffer = self._buffer, b""
+        while piece := piece or await self._read_some():
+            yield piece
+            piece = b""
+
+    async def _read_some(self) -> bytes:
+        async with asyncio.timeout(SNAPSHOT_READ_TIMEOUT_S):
+            return await self._body.read_some()

@@ -1,0 +1,202 @@
+"""The peer port's interface to the local member: `PeerApi` plus snapshot transfer."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Protocol
+
+from etcdpy.api.peer.errors import Refused
+from etcdpy.api.peer.headers import HISTORY_MISMATCH
+from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
+from etcdpy.server.history import is_foreign
+from etcdpy.server.peer_api import PeerApi
+from etcdpy.server.snapshots import BadSnapshot
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from etcdpy.raft.messages import Message
+    from etcdpy.server.background.hashing import Hashing
+    from etcdpy.server.history import History
+    from etcdpy.server.member import Member
+    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader, SnapshotSender
+
+# Snapshot bytes read per scheduler step. This many bytes hold fewer records than a step's row limit.
+STEP_BYTES = 32 * 1024
+
+
+class Database(Protocol):
+    """The database of an outgoing snapshot."""
+
+    @property
+    def size_bytes(self) -> int:
+        """Total size."""
+
+    @property
+    def records_page(self) -> int:
+        """The page at which the sorted records start. It lets the receiver convert them as they arrive."""
+
+    async def read(self, size: int, /) -> bytes:
+        """Return the next `size` bytes, fewer at the end. Raises OSError if the snapshot was aborted."""
+
+    def close(self) -> None:
+        """Release the snapshot, whether or not it was read to the end."""
+
+
+class LeaderHandlers(Protocol):
+    """The requests that only the leader answers. Callbacks receive an HTTP status and a body."""
+
+    def renew_lease(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle POST /leases."""
+
+    def renew_leases(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle a batch of renewals (`server.renewal_batches`)."""
+
+    def lease_time_to_live(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle POST /leases/internal."""
+
+    def promote(self, member_id: int, token: str, done: Callable[[int, bytes], None]) -> None:
+        """Handle POST /members/promote/<id>; `token` is the auth token of the client."""
+
+
+class LocalMember(LeaderHandlers, Protocol):
+    """The local member as the peer port sees it. Callbacks receive an HTTP status and a body."""
+
+    member_id: int
+    cluster_id: int
+    history: History
+
+    def step(self, message: Message) -> None:
+        """Pass a peer's message to Raft."""
+
+    def report_unreachable(self, member_id: int) -> None:
+        """Report that a message to the member `member_id` could not be sent."""
+
+    def report_snapshot(self, member_id: int, ok: bool) -> None:
+        """Report whether a snapshot was sent to the member `member_id`."""
+
+    def is_removed(self, member_id: int) -> bool:
+        """Return whether the member `member_id` has been removed from the cluster."""
+
+    def permanently_removed(self) -> None:
+        """Handle a peer's report that the local member has been removed from the cluster."""
+
+    def members_json(self) -> bytes:
+        """Return the body of GET /members."""
+
+    def version_json(self) -> bytes:
+        """Return the body of GET /version."""
+
+    def founding_json(self) -> bytes:
+        """Return the body of GET /etcdpy/founding."""
+
+    def space_json(self) -> bytes:
+        """Return the body of GET /etcdpy/space."""
+
+    def hash_kv(self, revision: int, done: Callable[[int, bytes], None]) -> None:
+        """Handle GET /members/hashkv."""
+
+    def downgrade_enabled(self, done: Callable[[int, bytes], None]) -> None:
+        """Handle GET /downgrade/enabled."""
+
+    async def receive_snapshot(
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
+    ) -> None:
+        """Write and fsync the database of a snapshot message, then pass the message to Raft.
+
+        Args:
+            records_page: the sender's `Database.records_page`, or None if it sent none.
+            history_id: the sender's history id.
+
+        Raises:
+            OSError: the database could not be stored.
+            Refused: this member got a different history id during the transfer.
+        """
+
+    async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
+        """Create a snapshot. Return the message with the snapshot's metadata, and the database.
+
+        The caller must call `report_snapshot` afterwards, also if this fails.
+
+        Raises:
+            OSError: the snapshot could not be created.
+        """
+
+
+class _ScheduledReader:
+    """Implements `Database`. Reads run as scheduler steps, because encoding records takes CPU time."""
+
+    def __init__(self, reader: SnapshotReader, scheduler: Scheduler) -> None:
+        self._reader = reader
+        self._scheduler = scheduler
+        self.size_bytes = reader.size_bytes
+        self.records_page = reader.records_page
+        self.close = reader.close
+
+    async def read(self, size: int, /) -> bytes:
+        result: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self._scheduler.add(partial(self._read_step, result, [], size))
+        return await result
+
+    def _read_step(self, result: asyncio.Future[bytes], parts: list[bytes], missing: int) -> None:
+        if result.done():
+            return
+        try:
+            parts.append(self._reader.read(min(missing, STEP_BYTES)))
+        except Exception as error:  # noqa: BLE001  # raised again where the result is awaited
+            result.set_exception(error)
+            return
+        if parts[-1] and len(parts[-1]) < missing:
+            self._scheduler.add(partial(self._read_step, result, parts, missing - len(parts[-1])))
+        else:
+            result.set_result(b"".join(parts))
+
+
+class LocalMemberAdapter(PeerApi):
+    """Implements `LocalMember` by extending `PeerApi` with the coroutines for snapshot transfer."""
+
+    def __init__(
+        self, member: Member, hashing: Hashing, sender: SnapshotSender, received: ReceivedDatabases
+    ) -> None:
+        super().__init__(member, hashing)
+        self._sender = sender
+        self._uploads = SnapshotUploads(received, type(member.state.extension))
+
+    async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
+        """Create a snapshot of the applied state for a follower that needs entries which were compacted."""
+        self.member.outgoing_snapshots += 1
+        made: asyncio.Future[SnapshotReader] = asyncio.get_running_loop().create_future()
+
+        def done(file: SnapshotReader | None, error: Exception | None) -> None:
+            if made.done():
+                if file is not None:
+                    file.close()
+            elif file is not None:
+                made.set_result(file)
+            else:
+                made.set_exception(OSError(str(error)))
+
+        self._sender.open(done, is_for_follower=True)
+        file = await made
+        return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
+
+    async def receive_snapshot(
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
+    ) -> None:
+        """Store the received database in our format before Raft processes the message."""
+        snapshot, member = message.snapshot, self.member
+        if snapshot is None or message.to != self.member_id or self.is_removed(message.from_):
+            raise BadSnapshot("not for this member")
+        fields = {"from": f"{message.from_:x}", "snapshot-index": snapshot.index}
+        member.log.info("receiving database snapshot", **fields)
+        started = member.clock()
+        size = await self._uploads.store(message.from_, snapshot, database, records_page)
+        member.metrics.received_databases_s.observe(member.clock() - started)
+        member.log.info("received and saved database snapshot", **fields, bytes=size)
+        if is_foreign(self.history.id, history_id):
+            raise Refused(412, HISTORY_MISMATCH)
+        self.history.offer(snapshot.index, history_id)
+        self.step(message)

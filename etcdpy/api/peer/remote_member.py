@@ -1,0 +1,497 @@
+"""The connections to one other member: outgoing and incoming streams, and the pipeline.
+
+Streams are opened by the receiver. We request two streams from the peer and read its messages from the
+responses. The peer does the same, and `listener` attaches our responses here as writers. If no stream is
+open, a message goes through the *pipeline*, as a separate POST request. Sending never blocks: if a queue is
+full, the message is dropped and the failure is reported to Raft. No message is ever resent, because a
+duplicated proposal would be applied twice. Raft itself recovers from the loss of other message types.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
+from etcdpy.api.peer.headers import (
+    HISTORY_MISMATCH,
+    OLDEST_STREAM_VERSION,
+    RAFT_TO,
+    RECORDS_PAGE,
+    SERVER_VERSION,
+    history_of,
+    major_minor,
+)
+from etcdpy.api.peer.metrics import UNKNOWN_PEER
+from etcdpy.api.peer.probing import Prober
+from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.messages import Message, MessageType
+from etcdpy.server.history import NO_HISTORY, is_foreign
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+
+    from etcdpy.api.peer.local_member import Database, LocalMember
+    from etcdpy.api.peer.metrics import PeerMetrics, TransportMetrics
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.net.http1.client import ClientResponse, HttpClient
+
+MESSAGE_STREAM, APP_STREAM = "message", "msgapp"
+STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
+
+# The defaults, and also the minimums, of --raft-read-timeout and --raft-write-timeout.
+READ_TIMEOUT_S = WRITE_TIMEOUT_S = 5.0
+LINK_HEARTBEAT_S = READ_TIMEOUT_S / 3
+DIAL_PAUSE_S = 0.1
+PIPELINE_WORKERS = 4
+PIPELINE_MESSAGES_MAX = 64
+# Maximum data buffered for a peer that is not reading. etcd's limit is 4096 messages of any size.
+STREAM_BUFFER_BYTES_MAX = 64 * 1024 * 1024
+SNAPSHOT_CHUNK_BYTES = 256 * 1024
+SNAPSHOT_CHUNK_TIMEOUT_S = 60.0
+# The receiver responds only after it has stored and perhaps converted the whole database.
+SNAPSHOT_RESPONSE_TIMEOUT_S = 3600.0
+# Backoff after a failed snapshot: this multiple of its duration, doubling with each further failure.
+# Otherwise a follower with a full disk would keep the leader constantly reading its whole database.
+SNAPSHOT_PAUSE_RATIO = 4
+SNAPSHOT_PAUSE_S_MAX = 5.0
+
+
+class StreamWriter:
+    """Writes messages to a stream that the peer has opened, which is an endless chunked HTTP response."""
+
+    def __init__(
+        self, transport: asyncio.Transport, encoder: MessageEncoder | AppEncoder, metrics: PeerMetrics
+    ) -> None:
+        self._metrics = metrics
+        self._transport = transport
+        self._encoder = encoder
+        self._written = 0
+        # Total bytes that the socket has accepted, and when it last accepted any.
+        self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
+        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether messages can be written."""
+        return not self.closed.done() and not self._transport.is_closing()
+
+    def write(self, message: Message) -> bool:
+        """Queue a message. Return False if the buffer is full because the peer reads too slowly."""
+        if self._transport.get_write_buffer_size() > STREAM_BUFFER_BYTES_MAX:
+            return False
+        self._write_chunk(self._encoder.encode(message))
+        return True
+
+    def write_heartbeat(self) -> None:
+        """Write a link heartbeat, which keeps the peer's read timeout from expiring."""
+        self._write_chunk(self._encoder.heartbeat)
+
+    def _write_chunk(self, frame: bytes) -> None:
+        chunk = b"%x\r\n%b\r\n" % (len(frame), frame)
+        self._written += len(chunk)
+        self._metrics.sent_bytes += len(frame)
+        self._transport.write(chunk)
+
+    def is_stuck(self, now: float, timeout_s: float) -> bool:
+        """Return whether the socket has accepted no buffered data for longer than the timeout."""
+        buffered = self._transport.get_write_buffer_size()
+        sent = self._written - buffered
+        if sent > self._sent or not buffered:
+            self._sent, self._sent_at = sent, now
+        return now - self._sent_at > timeout_s
+
+    def abort(self) -> None:
+        """Close the connection and discard the buffered data."""
+        self._transport.abort()
+        self.close()
+
+    def close(self) -> None:
+        """End the stream."""
+        if not self.closed.done():
+            self.closed.set_result(None)
+
+
+class RemoteMember:
+    """Sends messages to one other member and reads the streams from it.
+
+    After a failure, streams, pipeline and snapshots all switch to the member's next URL.
+
+    Args:
+        opens_streams: whether to request streams. False for a member that is not in our configuration yet.
+    """
+
+    def __init__(
+        self,
+        member_id: int,
+        urls: list[str],
+        local_member: LocalMember,
+        client: HttpClient,
+        headers: dict[str, str],
+        log: Logger,
+        metrics: TransportMetrics,
+        *,
+        opens_streams: bool = True,
+        read_timeout_s: float = READ_TIMEOUT_S,
+    ) -> None:
+        self.member_id = member_id
+        self.urls = urls
+        self._url_index = 0
+        self._local_member = local_member
+        self._client = client
+        self._headers = headers
+        self._log = log
+        self._metrics = metrics.peer(member_id)
+        self._metrics_unknown = metrics.peer(UNKNOWN_PEER)
+        self._writers: dict[str, StreamWriter] = {}
+        self._readers: set[str] = set()  # the kinds of stream that are open
+        self._refusing_urls: set[str] = set()
+        self._pipeline: deque[Message] = deque()
+        self._pipeline_workers = 0
+        self._next_snapshot_at = self._snapshot_pause_s = 0.0
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._loop = asyncio.get_running_loop()
+        self._read_timeout_s = read_timeout_s
+        self._prober = Prober(
+            member_id,
+            lambda: None if self.is_blocked else self._url(),
+            client,
+            log,
+            self._metrics,
+            headers,
+            self._check_response,
+        )
+        self._history_id = NO_HISTORY  # the history id that the peer last reported
+        self._reader_tasks: list[asyncio.Task[None]] = []
+        self.active_since: float | None = None
+        self.was_active = False
+        self.is_blocked = False  # fault injection: drops all traffic
+        if opens_streams:
+            self._start_readers()
+            self._spawn(self._prober.probe_forever())
+            self._spawn(self._prober.warn_forever())
+
+    # Sending.
+
+    def send(self, message: Message) -> None:
+        """Send a message through a stream or the pipeline. If the queue is full, report it as unsent."""
+        if message.type is MessageType.SNAP:
+            self._spawn(self._send_snapshot(message))
+            return
+        if self.is_blocked:
+            self._report_unsent()
+            return
+        writer = self._writer(APP_STREAM if message.type is MessageType.APP else MESSAGE_STREAM)
+        writer = writer or self._writer(MESSAGE_STREAM)
+        if writer is not None:
+            if not writer.write(message):
+                self._report_unsent()
+        elif len(self._pipeline) >= PIPELINE_MESSAGES_MAX:
+            self._report_unsent()
+        else:
+            self._pipeline.append(message)
+            if self._pipeline_workers < PIPELINE_WORKERS:
+                self._pipeline_workers += 1
+                self._spawn(self._drain_pipeline())
+
+    def _report_unsent(self) -> None:
+        self._metrics.sent_failures += 1
+        self._local_member.report_unreachable(self.member_id)
+
+    def _writer(self, kind: str) -> StreamWriter | None:
+        writer = self._writers.get(kind)
+        return writer if writer is not None and writer.is_open else None
+
+    def attach(self, kind: str, transport: asyncio.Transport) -> StreamWriter:
+        """Use a stream that the peer has opened. It replaces an older one of the same kind."""
+        self.detach(kind)
+        encoder = AppEncoder() if kind == APP_STREAM else MessageEncoder()
+        writer = StreamWriter(transport, encoder, self._metrics)
+        self._writers[kind] = writer
+        self._activate()
+        return writer
+
+    def detach(self, kind: str, writer: StreamWriter | None = None) -> None:
+        """Close the stream of this kind. If `writer` is given, do so only if it is still attached."""
+        attached = self._writers.get(kind)
+        if attached is not None and (writer is None or writer is attached):
+            attached.close()
+            del self._writers[kind]
+
+    def send_heartbeats(self, write_timeout_s: float = WRITE_TIMEOUT_S) -> None:
+        """Write a link heartbeat to each stream, and abort streams whose writes have timed out."""
+        if self.is_blocked:
+            return
+        now = self._loop.time()
+        for kind, writer in list(self._writers.items()):
+            if writer.is_stuck(now, write_timeout_s):
+                self._log.warn("closed a stream after write timeout", stream=kind, peer=f"{self.member_id:x}")
+                writer.abort()
+            elif writer.is_open:
+                writer.write_heartbeat()
+
+    async def _drain_pipeline(self) -> None:
+        try:
+            while self._pipeline:
+                await self._post_message(self._pipeline.popleft())
+        finally:
+            self._pipeline_workers -= 1
+
+    async def _post_message(self, message: Message) -> None:
+        headers = {**self._headers, "Content-Type": "application/protobuf"}
+        body = raft_codec.encode_message(message)
+        url = self._url()
+        if await self._is_accepted(
+            url, self._client.request("POST", url, "/raft", body, headers, seconds=self._read_timeout_s)
+        ):
+            self._metrics.sent_bytes += len(body)
+            self._activate()
+        else:
+            self._report_unsent()
+
+    async def _send_snapshot(self, message: Message) -> None:
+        await asyncio.sleep(max(0.0, self._next_snapshot_at - self._loop.time()))
+        ok = False
+        transfers, started = self._metrics.sent_snapshots, self._loop.time()
+        transfers.under_way += 1
+        try:
+            full, database = await self._local_member.open_snapshot(message)
+            try:
+                ok = not self.is_blocked and await self._post_snapshot(full, database)
+            finally:
+                database.close()
+        except OSError as error:
+            self._log.warn("failed to create a snapshot", to=f"{self.member_id:x}", error=error)
+        finally:
+            now = self._loop.time()
+            transfers.finish(ok, now - started)
+            pause_s = max(SNAPSHOT_PAUSE_RATIO * (now - started), 2 * self._snapshot_pause_s)
+            self._snapshot_pause_s = 0.0 if ok else min(pause_s, SNAPSHOT_PAUSE_S_MAX)
+            self._next_snapshot_at = now + self._snapshot_pause_s
+            # Always report the result, or Raft would wait for this follower forever.
+            if not ok:
+                self._report_unsent()
+            self._local_member.report_snapshot(self.member_id, ok)
+
+    async def _post_snapshot(self, message: Message, database: Database) -> bool:
+        assert message.snapshot is not None, message
+        envelope = raft_codec.encode_message(message)
+        head = len(envelope).to_bytes(8, "big") + envelope
+        fields = {"to": f"{self.member_id:x}", "snapshot-index": message.snapshot.index}
+        self._log.info("sending database snapshot", **fields, bytes=database.size_bytes)
+
+        async def body() -> AsyncIterator[bytes]:
+            yield head
+            while chunk := await database.read(SNAPSHOT_CHUNK_BYTES):
+                yield chunk
+
+        headers = {**self._headers, "Content-Type": "application/octet-stream"}
+        headers[RECORDS_PAGE] = f"{database.records_page:x}"
+        url = self._url()
+        is_accepted = await self._is_accepted(
+            url,
+            self._client.upload(
+                url,
+                "/raft/snapshot",
+                body(),
+                len(head) + database.size_bytes,
+                headers,
+                piece_seconds=SNAPSHOT_CHUNK_TIMEOUT_S,
+                response_seconds=SNAPSHOT_RESPONSE_TIMEOUT_S,
+            ),
+        )
+        if is_accepted:
+            self._activate()
+            self._log.info("sent database snapshot", **fields)
+        return is_accepted
+
+    async def _is_accepted(self, url: str, request: Coroutine[object, object, ClientResponse]) -> bool:
+        """Await a request to `url`. Return whether the peer has accepted its content."""
+        try:
+            answer = await request
+        except OSError as error:
+            self._deactivate(f"failed to post to {url}: {error}")
+            self._next_url(url)
+            return False
+        if not self._check_response(answer.headers):
+            self._next_url(url)
+        elif answer.status == 403:
+            self._log.warn("peer refused a message from a removed member", peer=f"{self.member_id:x}")
+        elif answer.status != 204:
+            self._log.warn("peer refused", peer=f"{self.member_id:x}", status=answer.status, text=answer.text)
+            self._next_url(url)
+        return answer.status == 204
+
+    # Receiving.
+
+    def _start_readers(self) -> None:
+        """Open both incoming streams, closing any that are already open."""
+        for task in self._reader_tasks:
+            task.cancel()
+        self._reader_tasks = [self._spawn(self._read_forever(kind)) for kind in STREAM_KINDS]
+
+    async def _read_forever(self, kind: str) -> None:
+        while True:
+            started = self._loop.time()
+            if not self.is_blocked:
+                await self._read_stream(kind)
+            await asyncio.sleep(max(0.0, started + DIAL_PAUSE_S - self._loop.time()))
+
+    async def _read_stream(self, kind: str) -> None:
+        url = self._url()
+        headers = {**self._headers, RAFT_TO: f"{self.member_id:x}"}
+        path = f"/raft/stream/{kind}/{self._local_member.member_id:x}"
+        is_refused = False
+        try:
+            answer = await self._client.stream(
+                url,
+                path,
+                headers,
+                lambda fields: self._accept_stream(kind, fields),
+                silence_seconds=self._read_timeout_s,
+            )
+            if answer.status == 200:
+                self._deactivate(f"stream {kind} ended")
+                return
+            is_accepted = self._check_response(answer.headers)
+            if is_accepted and answer.status == 410:
+                self._local_member.permanently_removed()
+            elif is_accepted and answer.status != 404:
+                peer = f"{self.member_id:x}"
+                self._log.warn("peer refused a stream", peer=peer, status=answer.status, text=answer.text)
+            self._deactivate(f"stream {kind} was refused")  # the URL may now point to another server
+        except Exception as error:  # noqa: BLE001  # the stream is opened again after any failure
+            if not isinstance(error, OSError):  # etcd does not count lost connections as receive failures
+                self._metrics.received_failures += 1
+            is_refused = isinstance(error, ConnectionRefusedError)
+            self._deactivate(f"lost stream {kind}: {error}")
+        finally:
+            self._readers.discard(kind)
+            if is_refused:
+                self._refusing_urls.add(url)
+            else:
+                self._refusing_urls.discard(url)
+        self._next_url(url)
+
+    def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
+        """Return a new stream's data callback, or None if the peer is too old or has another history id."""
+        version = major_minor(headers.get(SERVER_VERSION, "2.0.0"))
+        if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
+            return None
+        self._activate()
+        self._readers.add(kind)
+        decoder: AppDecoder | MessageDecoder = (
+            AppDecoder(self._local_member.member_id, self.member_id)
+            if kind == APP_STREAM
+            else MessageDecoder()
+        )
+
+        def receive(data: bytes) -> None:
+            metrics = self._metrics_unknown
+            for message in decoder.feed(data):
+                if self.is_blocked:
+                    raise ConnectionResetError("blocked")
+                metrics = self._metrics
+                self._local_member.step(message)
+            metrics.received_bytes += len(data)
+
+        return receive
+
+    # The history id.
+
+    def _check_response(self, headers: Mapping[str, str]) -> bool:
+        return self.check_history(history_of(headers, self._local_member.cluster_id))
+
+    def check_history(self, history_id: int) -> bool:
+        """Record the peer's history id. If it conflicts with ours, close all streams and return False."""
+        history = self._local_member.history
+        self._history_id = history_id
+        if self._reader_tasks:  # report only members that are in our configuration
+            history.report_peer(self.member_id, history_id)
+        if not is_foreign(history.id, history_id):
+            return True
+        for writer in self._writers.values():
+            writer.abort()
+        if self._readers:
+            self._readers.clear()
+            self._start_readers()
+        self._deactivate(HISTORY_MISMATCH)
+        return False
+
+    def recheck_history(self) -> None:
+        """Recheck the peer's history id once ours is known, and probe in case the peer's has changed."""
+        if self.check_history(self._history_id) and self.active_since is not None:
+            self._spawn(self._prober.probe())
+
+    # URLs and state of the connection.
+
+    def _url(self) -> str:
+        return self.urls[self._url_index % len(self.urls)]
+
+    def _next_url(self, failed: str) -> None:
+        # Several requests may fail on the same URL. Only the first failure advances to the next URL.
+        if self._url() == failed:
+            self._url_index += 1
+
+    def set_urls(self, urls: list[str]) -> None:
+        """Replace the member's peer URLs."""
+        self.urls = urls
+        self._url_index = 0
+
+    @property
+    def has_streams(self) -> bool:
+        """Whether the peer has opened both kinds of stream."""
+        return all(self._writer(kind) is not None for kind in STREAM_KINDS)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the peer was connected before but cannot be sent any message now.
+
+        A peer is not lost while a stream that it opened still works, even if we cannot dial it.
+        """
+        has_writer = not self.is_blocked and self._writer(MESSAGE_STREAM) is not None
+        return self.was_active and self.active_since is None and not has_writer
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the peer's process seems to have exited: no open connection, and all URLs refuse."""
+        return (
+            self._refusing_urls.issuperset(self.urls)
+            and not self._readers
+            and not any(writer.is_open for writer in self._writers.values())
+            and not self._metrics.received_snapshots.under_way
+        )
+
+    def _activate(self) -> None:
+        self._refusing_urls.clear()
+        if self.active_since is None:
+            self.active_since = self._loop.time()
+            self.was_active = True
+            self._metrics.active = True
+            self._log.info("peer became active", **{"peer-id": f"{self.member_id:x}"})
+
+    def _deactivate(self, reason: str) -> None:
+        if self.active_since is not None:
+            self.active_since = None
+            self._metrics.active = False
+            self._metrics.disconnects += 1
+            self._log.warn("peer became inactive", **{"peer-id": f"{self.member_id:x}", "reason": reason})
+
+    def _spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def stop(self) -> None:
+        """Close the streams and cancel all tasks."""
+        self._reader_tasks = []
+        self._readers.clear()
+        self._local_member.history.report_peer(self.member_id, NO_HISTORY)
+        for kind in list(self._writers):
+            self.detach(kind)
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

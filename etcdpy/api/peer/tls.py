@@ -1,0 +1,210 @@
+"""TLS between members: accept connections, and check a client's address against its certificate.
+
+The TLS contexts verify chains, revocation and allowed names during the handshake. The address check needs
+DNS, so it runs later, before the connection's first request is handled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import time
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.net.http1.name_lookups import find_addresses, find_names
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.contexts import Connection, ReloadingContext, remote_address
+from etcdpy.net.tls.host_names import is_host_name
+from etcdpy.net.tls.identity import alternative_names
+from etcdpy.net.tls.settings import BadTls
+from etcdpy.net.tls.setups import LoggingObserver, peer_setups
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+
+    ProtocolFactory = Callable[[], asyncio.BaseProtocol]
+
+# Rate limit for logging failed handshakes, because any client can cause them.
+FAILURES_LOGGED_PER_S = 10
+REJECTED = "rejected connection on peer endpoint"
+
+
+class Resolver:
+    """Forward and reverse lookups with the system's resolver."""
+
+    async def addresses(self, name: str) -> list[str]:
+        """Return the addresses of a host, or an empty list if it is unknown."""
+        try:
+            return await find_addresses(name)
+        except OSError:
+            return []
+
+    async def names(self, address: str) -> list[str]:
+        """Return the host names of an address, or an empty list if it has none."""
+        try:
+            return await find_names(address)
+        except OSError:
+            return []
+
+
+class _PeerObserver(LoggingObserver):
+    """A `LoggingObserver` that also logs failed handshakes, with `message` and the remote address."""
+
+    def __init__(self, log: Logger, message: str) -> None:
+        super().__init__(log, "peer TLS files")
+        self._message = message
+        self._second = self._failures = 0
+
+    def failed(self, remote: str, error: str) -> None:
+        second = int(time.monotonic())
+        if second != self._second:
+            self._second, self._failures = second, 0
+        self._failures += 1
+        if self._failures <= FAILURES_LOGGED_PER_S:
+            self._log.warn(self._message, remote_addr=remote, error=error)
+
+
+class _Acceptor(asyncio.Protocol):
+    """Detaches a new connection's socket from its transport before any data is read."""
+
+    def __init__(self, take: Callable[[socket.socket, str], None]) -> None:
+        self._take = take
+
+    def connection_made(self, transport: Any) -> None:
+        try:
+            self._take(transport.get_extra_info("socket").dup(), _address_of(transport))
+        except OSError:
+            pass  # out of file descriptors; the peer will reconnect
+        transport.abort()
+
+
+class PeerTls:
+    """The TLS contexts of the peer port. The constructor raises `BadTls` if the files are invalid.
+
+    Attributes:
+        server_context: context for listeners.
+        client_context: context for outgoing connections.
+    """
+
+    def __init__(self, config: Config, log: Logger, resolver: Resolver | None = None) -> None:
+        self._config = config
+        self._log = log
+        self._resolver = resolver or Resolver()
+        self._handshakes: set[asyncio.Task[None]] = set()
+        try:
+            incoming, outgoing = peer_setups(config)
+            self.server_context = ReloadingContext(incoming, _PeerObserver(log, REJECTED))
+            self.client_context = ReloadingContext(
+                outgoing, _PeerObserver(log, "failed TLS handshake with peer")
+            )
+        except OSError as error:
+            raise BadTls(f"cannot use the TLS files of the peer port: {error}") from error
+        self.server_context.delays_refusals = True
+
+    def set_server_name(self, name: str) -> None:
+        """Verify the certificates of other members against this name instead of their host names."""
+        self.client_context.server_name = name
+
+    def accepting(self, factory: ProtocolFactory, timeout_s: float) -> ProtocolFactory:
+        """Return a protocol factory for a listener that serves `factory` over TLS.
+
+        asyncio's own `ssl` argument is not used because it hides the address of a rejected client.
+        """
+
+        def take(accepted: socket.socket, address: str) -> None:
+            task = asyncio.create_task(self._handshake(factory, accepted, address, timeout_s))
+            self._handshakes.add(task)
+            task.add_done_callback(self._handshakes.discard)
+
+        return lambda: _Acceptor(take)
+
+    async def _handshake(
+        self, factory: ProtocolFactory, accepted: socket.socket, address: str, timeout_s: float
+    ) -> None:
+        remote_address.set(address)
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(
+                factory, accepted, ssl=self.server_context, ssl_handshake_timeout=timeout_s
+            )
+        except OSError:
+            pass  # the context has already logged the rejection, or the client disconnected
+
+    async def cancel_handshakes(self) -> None:
+        """Close the accepted connections that are still in their handshake."""
+        await asyncio.sleep(0)  # let new tasks start, or cancelling them would leak their sockets
+        for task in self._handshakes:
+            task.cancel()
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
+
+    async def is_address_allowed(self, transport: asyncio.BaseTransport) -> bool:
+        """Return whether a client's address matches its certificate, or the certificate has no names."""
+        connection: Any = transport.get_extra_info("ssl_object")
+        if not isinstance(connection, Connection) or connection.is_address_checked:
+            return True
+        certificate = connection.getpeercert(binary_form=True)
+        address = _ip_of(transport)
+        if not self._config.peer_skip_client_san_verification and certificate is not None and address:
+            refusal = await self._compare(address, certificate)
+            if refusal:
+                self.server_context.observer.failed(_address_of(transport), f"tls: {refusal}")
+                return False
+        connection.is_address_checked = True
+        return True
+
+    async def _compare(self, address: str, certificate: bytes) -> str:
+        """Return why the certificate is not valid for this address, or an empty string if it is."""
+        try:
+            hosts, addresses = alternative_names(certificate)
+        except BadCertificate as error:
+            return str(error)
+        if not (hosts or addresses) or address in addresses or await self._is_one_of(address, hosts):
+            return ""
+        return f"{address} does not match the names of its certificate ({', '.join([*hosts, *addresses])})"
+
+    async def _is_one_of(self, address: str, hosts: Sequence[str]) -> bool:
+        """Return whether a reverse or forward DNS lookup matches the address to one of `hosts`.
+
+        The lookups run concurrently, because a shared certificate may also name a member whose lookup hangs.
+        """
+        if not hosts:
+            return False
+        wildcards = tuple(host[1:] for host in hosts if host.startswith("*."))
+        # etcd also accepts an IP address that is listed as a DNS name, but only in canonical form.
+        if address in hosts:
+            return True
+        names = list(filter(is_host_name, hosts))
+
+        async def has_listed_name() -> bool:
+            return any(one in names or one.endswith(wildcards) for one in await self._resolver.names(address))
+
+        async def is_address_of(name: str) -> bool:
+            return address in await self._resolver.addresses(name)
+
+        checks = [asyncio.create_task(check) for check in (has_listed_name(), *map(is_address_of, names))]
+        try:
+            for check in asyncio.as_completed(checks):
+                if await check:
+                    return True
+            return False
+        finally:
+            for task in checks:
+                task.cancel()
+
+
+def _address_of(transport: asyncio.BaseTransport) -> str:
+    host = _ip_of(transport)
+    if not host:
+        return "unix socket"
+    return f"{f'[{host}]' if ':' in host else host}:{transport.get_extra_info('peername')[1]}"
+
+
+def _ip_of(transport: asyncio.BaseTransport) -> str:
+    """Return the other side's IP address in its shortest form, "" for a unix socket."""
+    peer = transport.get_extra_info("peername")
+    if not isinstance(peer, tuple):
+        return ""
+    return str(ipaddress.ip_address(str(peer[0]).partition("%")[0]))

@@ -1,0 +1,206 @@
+"""Sends Raft messages to the other members, and tracks which of them are connected."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.headers import identity_headers, request_headers
+from etcdpy.api.peer.metrics import TransportMetrics
+from etcdpy.api.peer.remote_member import LINK_HEARTBEAT_S, READ_TIMEOUT_S, WRITE_TIMEOUT_S, RemoteMember
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.raft.messages import Message, MessageType
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.api.peer.local_member import LocalMember
+    from etcdpy.config.logs.logger import Logger
+
+
+class PeerTransport:
+    """Implements `Transport` of the Raft loop: holds a `RemoteMember` for each other member.
+
+    Args:
+        peer_urls: our advertised peer URLs, sent to members whose configuration does not contain us yet.
+        tls: context for connections to https URLs.
+    """
+
+    def __init__(
+        self,
+        local_member: LocalMember,
+        peer_urls: list[str],
+        log: Logger,
+        tls: ssl.SSLContext | None = None,
+        *,
+        read_timeout_s: float = READ_TIMEOUT_S,
+        write_timeout_s: float = WRITE_TIMEOUT_S,
+        local_address: str | None = None,
+    ) -> None:
+        self._local_member = local_member
+        self._write_timeout_s = write_timeout_s
+        self._log = log
+        self.metrics = TransportMetrics(local_member.member_id)
+        self._headers = request_headers(local_member.member_id, local_member.cluster_id, peer_urls)
+        self._remotes: dict[int, RemoteMember] = {}
+        # Members that send requests to us but are not in our configuration yet.
+        self._unconfigured: dict[int, RemoteMember] = {}
+        # Tasks that close the connections to members that have been removed.
+        self._stopping: set[asyncio.Task[None]] = set()
+        self._read_timeout_s = read_timeout_s
+        self.client = HttpClient(tls, local_address)
+        self._heartbeats = asyncio.get_running_loop().create_task(self._heartbeat_forever())
+        local_member.history.on_learned = self._announce_history
+        self._announce_history()
+
+    def _announce_history(self) -> None:
+        """Add our history id to the headers that all peers share, and recheck the open streams."""
+        self._headers.update(identity_headers(self._local_member.cluster_id, self._local_member.history.id))
+        for remote in self._remotes.values():
+            remote.recheck_history()
+
+    def send(self, messages: Sequence[Message]) -> None:
+        """Send a batch of messages, without the redundant ones."""
+        if len(messages) > 1:
+            messages = drop_redundant(messages)
+        for message in messages:
+            remote = self._remotes.get(message.to) or self._unconfigured.get(message.to)
+            if remote is not None and not self._local_member.is_removed(message.to):
+                remote.send(message)
+
+    # Members.
+
+    def add(self, member_id: int, urls: Iterable[str]) -> None:
+        """Add a member of the configuration and open streams to it."""
+        if member_id == self._local_member.member_id or member_id in self._remotes:
+            return
+        unconfigured = self._unconfigured.pop(member_id, None)
+        if unconfigured is not None:
+            self._stop_later(unconfigured)
+        self._remotes[member_id] = self._create_remote(member_id, urls, opens_streams=True)
+
+    def add_unconfigured(self, member_id: int, urls: Iterable[str]) -> None:
+        """Add a member that contacts us before it is in our configuration. It gets no streams."""
+        is_known = (
+            member_id in self._remotes
+            or member_id in self._unconfigured
+            or member_id == self._local_member.member_id
+        )
+        if not is_known and not self._local_member.is_removed(member_id):
+            self._unconfigured[member_id] = self._create_remote(member_id, urls, opens_streams=False)
+
+    def _create_remote(self, member_id: int, urls: Iterable[str], *, opens_streams: bool) -> RemoteMember:
+        return RemoteMember(
+            member_id,
+            list(urls),
+            self._local_member,
+            self.client,
+            self._headers,
+            self._log,
+            self.metrics,
+            opens_streams=opens_streams,
+            read_timeout_s=self._read_timeout_s,
+        )
+
+    def remove(self, member_id: int) -> None:
+        """Close the connections to a member that has left the configuration."""
+        remote = self._remotes.pop(member_id, None)
+        if remote is not None:
+            self._stop_later(remote)
+
+    def find(self, member_id: int) -> RemoteMember | None:
+        """Return the `RemoteMember` of a configured member, or None if there is none."""
+        return self._remotes.get(member_id)
+
+    def active_since(self, member_id: int) -> float | None:
+        """Return the loop time at which the member was connected, or None if it is not connected."""
+        remote = self._remotes.get(member_id)
+        return None if remote is None else remote.active_since
+
+    def is_lost(self, member_id: int) -> bool:
+        """Return whether the member was connected before and no message can be sent to it now."""
+        remote = self._remotes.get(member_id)
+        return remote is not None and remote.is_lost
+
+    def is_gone(self, member_id: int) -> bool:
+        """Return whether the member's port refuses connections, and no connection with it is open."""
+        remote = self._remotes.get(member_id)
+        return remote is not None and remote.is_gone
+
+    def active_count(self) -> int:
+        """Return the number of connected members."""
+        return sum(remote.active_since is not None for remote in self._remotes.values())
+
+    def longest_connected(self, member_ids: Iterable[int]) -> int | None:
+        """Return which of these members has been connected for the longest time."""
+        since = {member_id: self.active_since(member_id) for member_id in member_ids}
+        connected = [(at, member_id) for member_id, at in since.items() if at is not None]
+        return min(connected)[1] if connected else None
+
+    def ids(self) -> list[int]:
+        """Return the ids of the other members of the configuration, ascending."""
+        return sorted(self._remotes)
+
+    def set_blocked(self, member_id: int, is_blocked: bool) -> None:
+        """Drop all traffic from and to a member: fault injection for tests without firewall rules."""
+        remote = self._remotes.get(member_id)
+        if remote is not None:
+            remote.is_blocked = is_blocked
+
+    async def _heartbeat_forever(self) -> None:
+        while True:
+            await asyncio.sleep(LINK_HEARTBEAT_S)
+            for remote in self._remotes.values():
+                remote.send_heartbeats(self._write_timeout_s)
+
+    def _stop_later(self, remote: RemoteMember) -> None:
+        # Stop it in a new task, because the caller may be one of its reader tasks, which cannot await itself.
+        task = asyncio.get_running_loop().create_task(remote.stop())
+        self._stopping.add(task)
+        task.add_done_callback(self._stopping.discard)
+
+    async def stop(self) -> None:
+        """Close all connections."""
+        self._heartbeats.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await self._heartbeats
+        remotes = [*self._remotes.values(), *self._unconfigured.values()]
+        self._remotes.clear()
+        self._unconfigured.clear()
+        await asyncio.gather(*self._stopping, *(remote.stop() for remote in remotes))
+        await self.client.close()
+
+
+def drop_redundant(messages: Sequence[Message]) -> list[Message]:
+    """Drop the messages that a later message in the batch supersedes, and return the rest.
+
+    Only the last append response to each member matters. An append without entries carries only the commit
+    index, so it is redundant if another append at the same log position follows.
+    """
+    responded: set[int] = set()
+    next_appends: dict[int, Message] = {}
+    kept = []
+    for message in reversed(messages):
+        if message.type is MessageType.APP_RESP:
+            if message.to in responded:
+                continue
+            responded.add(message.to)
+        elif message.type is MessageType.APP:
+            following = next_appends.get(message.to)
+            if not message.entries and following is not None and _continues(message, following):
+                continue
+            next_appends[message.to] = message
+        kept.append(message)
+    kept.reverse()
+    return kept
+
+
+def _continues(message: Message, following: Message) -> bool:
+    return (
+        following.index == message.index
+        and following.term == message.term
+        and following.log_term == message.log_term
+        and following.commit >= message.commit
+    )

@@ -1,0 +1,439 @@
+"""Backpressure: under overload, RPCs are queued instead of being refused.
+
+All entry points of a server (gRPC, the JSON gateway and its WebSockets) share one `Backpressure`, and each
+connection has a `Client`. Before a service does something that takes much memory or delays others, it calls
+`Client.admits`. If that returns False, it calls `Client.wait` and continues in the callback.
+
+Memory is divided by *dynamic thresholds* (Choudhury and Hahne, 1998): a client's own usage counts twice
+against it. A single client can therefore use only half of the total, which leaves memory for new clients.
+The thresholds, as fractions of the response memory budget, are:
+
+    below 1/4   no memory pressure: everything is admitted, and large responses are built in one pass
+    below 1/2   large responses and events are admitted
+    below 5/8   overdue large responses are admitted, so that smaller ones cannot starve them
+    below 3/4   small responses, writes and further chunks of responses in progress are admitted
+    above 1     reached only by responses that cannot be delayed; see `Port.enforce_response_limit`
+
+A client may read its responses in any order without causing a deadlock. If a connection could send data but
+all of its queued streams are blocked, one more read is admitted and fetched from the store in small chunks.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from enum import Enum
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
+from etcdpy.net.http2 import QueueMemory
+from etcdpy.server.scheduler import Lane, Scheduler, Work
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.net.http2 import Engine
+    from etcdpy.proto.overload_pb2 import SlowedClient
+
+# Responses up to this size are never delayed, because the stream's own state takes about as much memory.
+TINY_BYTES: Final = 1024
+SMALL_BYTES: Final = 32 * 1024
+# The memory that a read is assumed to need before its size is known.
+READ_BYTES: Final = 1 << 20
+# A connection with this many unsent bytes starts no further large reads; they would not speed it up.
+BACKLOG_BYTES_MAX: Final = 16 << 20
+# Maximum number of large reads that run concurrently on one connection.
+RUNNING_READS_MAX: Final = 16
+# Budget for in-flight proposals (about 512 small writes), shared equally by all clients. It bounds how long
+# one client's writes can delay another's.
+WRITE_BYTES_MAX: Final = 2 << 20
+WRITE_OVERHEAD_BYTES: Final = 4096
+# The assumed size of a write's response on a new connection. Such a response cannot be delayed, so its
+# expected size is added to the cost of the write.
+FIRST_REPLY_BYTES: Final = 128 * 1024
+# Per-connection limit on the bytes of large requests that are being received or waiting to be proposed.
+RECEIVING_BYTES_MAX: Final = 8 << 20
+# The stream window during a request backlog. Requests up to this size arrive without admission, so they do
+# not count towards `receiving_bytes`. Otherwise a flood of them would lock out all larger requests.
+NARROW_WINDOW_BYTES: Final = 4096
+# Under memory pressure, a client must read part of a response, or finish sending a request, within this time.
+STALL_S: Final = 15.0
+
+REQUEST_TOO_SLOW: Final = RpcError(
+    Code.RESOURCE_EXHAUSTED, "grpc: timed out receiving the request while the server is low on memory"
+)
+
+
+class Need(Enum):
+    """The resource that an RPC is waiting for. The values are labels in metrics and log lines."""
+
+    CHUNK = "chunk"  # memory for the next part of a response in progress
+    MESSAGE = "message"  # memory for one message, such as a value or events
+    READ = "read"  # admission of a large read
+    SORT = "sort"  # admission of a read that sorts many keys in memory
+    WRITE = "write"  # admission of a Raft proposal
+    REQUEST = "request"  # memory for receiving a large request
+
+
+class Waiter:
+    """A waiting RPC and the callback that resumes it."""
+
+    def __init__(self, call: Call, size: int, resume: Callable[[], None]) -> None:
+        self.call = call
+        self.size = size
+        self.resume = resume
+        self.is_overdue = False  # set if it heads its client's queue at a periodic tick
+
+
+class Client(Lane):
+    """The resource usage and the waiting RPCs of one connection.
+
+    Attributes:
+        engine: the HTTP/2 engine, which holds the connection's unread responses.
+        reserved_bytes: memory for responses that are not in the engine.
+        running_reads: the number of large reads that have a step scheduled.
+        write_bytes: the total cost of proposals that have not been applied yet.
+        reply_bytes: the expected size of the next write's response.
+        receiving_bytes: the size of large requests that are being received or waiting to be proposed.
+        waiting: the waiting RPCs for each resource, in arrival order.
+    """
+
+    def __init__(self, shared: Backpressure, address: str) -> None:
+        super().__init__()
+        self.shared = shared
+        self.memory = shared.memory
+        self.address = address
+        self.engine: Engine | None = None
+        self.reserved_bytes = 0
+        self.running_reads = 0
+        self.write_bytes = 0
+        self.reply_bytes = FIRST_REPLY_BYTES
+        self.receiving_bytes = 0
+        self.waiting: dict[Need, deque[Waiter]] = {}
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of this client's responses in memory, including data shared with other clients."""
+        engine = self.engine
+        return self.reserved_bytes + (0 if engine is None else engine.queued_bytes)
+
+    @property
+    def may_buffer(self) -> bool:
+        """Whether a response may be read from the store faster than the client receives it."""
+        return not self.shared.is_short and self.held_bytes < self.shared.backlog_bytes_max
+
+    def reserve(self, size: int) -> None:
+        """Reserve memory for a response that is not in the engine. A negative size releases memory."""
+        self.reserved_bytes += size
+        self.memory.used += size
+        if size < 0:
+            self.shared.wake()
+
+    def admits(self, need: Need, size: int = 0) -> bool:
+        """Return whether an RPC may proceed now. Reads, writes and requests cannot overtake waiting ones."""
+        if need in self.waiting and need is not Need.MESSAGE and need is not Need.CHUNK:
+            return False
+        return self.has_room(need, size)
+
+    def has_room(self, need: Need, size: int, is_overdue: bool = False) -> bool:
+        """Return whether there is capacity for an RPC, ignoring any RPCs that are already waiting."""
+        shared = self.shared
+        if need is Need.MESSAGE:
+            return self._has_memory(size, is_overdue)
+        if need is Need.SORT:
+            return shared.sorter is None or not shared.is_short
+        if need is Need.CHUNK:
+            return self.engine is None or self._has_memory(0)  # HTTP/1.1 has one response at a time
+        if need is Need.WRITE:
+            return shared.allows_write(self.write_bytes) and self._has_memory(0)
+        if need is Need.REQUEST:
+            own, free = self.receiving_bytes, shared.request_bytes_max // 4 - shared.write_bytes
+            if not shared.receiving_bytes:
+                return free > 0  # admit one request even if it exceeds the whole budget
+            return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + size <= free
+        if self.running_reads >= RUNNING_READS_MAX or not self._has_memory(size, is_overdue):
+            return False
+        if self.held_bytes < shared.backlog_bytes_max:
+            return True
+        return not self.running_reads and self.engine is not None and self.engine.is_starved
+
+    def _has_memory(self, size: int, is_overdue: bool = False) -> bool:
+        used, limit = self.memory.used, self.shared.response_bytes_max
+        if used < self.shared.short_bytes:
+            return True
+        held = min(self.held_bytes, used)
+        if size <= SMALL_BYTES:
+            # Always admit a client with no unread data, even if its own large reads hold all the memory.
+            unread = self.reserved_bytes if self.engine is None else self.engine.queued_bytes
+            return not unread or used + held < limit // 4 * 3
+        if is_overdue and size < limit // 8:
+            return used + held < limit // 8 * 5
+        # Count large responses twice, to leave memory for smaller ones.
+        return used + held + 2 * size <= limit // 2
+
+    def wait(self, call: Call, need: Need, size: int, resume: Callable[[], None]) -> None:
+        """Call `resume` once there is capacity, unless the RPC has ended. If it raises, fail the RPC."""
+        if need not in self.waiting:
+            self.waiting[need] = deque()
+            self.shared.waiting[need][self] = None
+            self.shared.waiting_clients += 1
+        self.waiting[need].append(Waiter(call, size, resume))
+        self.shared.waits[need] += 1
+        if need is Need.WRITE and size > NARROW_WINDOW_BYTES:
+            self.add_receiving(size)
+
+    def read_in_turn(
+        self,
+        call: Call,
+        read: Callable[[Callable[[], None]], None],
+        size: int = READ_BYTES,
+        need: Need = Need.READ,
+    ) -> None:
+        """Run a read whose response is produced in one piece, now or once it is admitted.
+
+        `read` receives a completion callback, which it must call. Until then, `size` bytes stay reserved. The
+        size is an estimate, so at most `READ_BYTES` of it counts against this client.
+        """
+        turn = _Turn(self, size, need)
+        if self.admits(need, size):
+            turn.run(read)
+        else:
+            self.wait(call, need, size, partial(turn.run, read))
+
+    def start_write(self, size: int) -> int:
+        """Account for a new proposal of `size` bytes. Return its cost, to be passed to `end_write`."""
+        shared, cost = self.shared, size + WRITE_OVERHEAD_BYTES
+        if self.write_bytes:
+            cost += self.reply_bytes
+        else:
+            cost += shared.reply_bytes
+            shared.writers += 1
+        self.write_bytes += cost
+        shared.write_bytes += cost
+        return cost
+
+    def end_write(self, cost: int) -> None:
+        """Release the cost of a proposal that was applied or has failed. Call this before responding."""
+        shared = self.shared
+        self.write_bytes -= cost
+        shared.write_bytes -= cost
+        if not self.write_bytes:
+            shared.writers -= 1
+        self.reply_bytes >>= 1  # decay the estimates; `note_reply` raises them again
+        shared.reply_bytes >>= 1
+        if shared.waiting_clients:
+            shared.wake()
+
+    def note_reply(self, size: int) -> None:
+        """Raise the estimated response size for future writes to at least `size`."""
+        self.reply_bytes = max(self.reply_bytes, size)
+        self.shared.reply_bytes = max(self.shared.reply_bytes, size)
+
+    def take_waiter(self, need: Need) -> Waiter:
+        """Remove and return the first waiter, and move this client to the back of the round-robin queue."""
+        waiters, clients = self.waiting[need], self.shared.waiting[need]
+        waiter = waiters.popleft()
+        del clients[self]
+        if waiters:
+            clients[self] = None
+        else:
+            del self.waiting[need]
+            self.shared.waiting_clients -= 1
+        if need is Need.WRITE and waiter.size > NARROW_WINDOW_BYTES:
+            self.add_receiving(-waiter.size)
+        return waiter
+
+    def drop_ended_calls(self) -> None:
+        """Remove the waiters whose calls have ended."""
+        for need, waiters in list(self.waiting.items()):
+            if any(waiter.call.closed for waiter in waiters):
+                for _ in range(len(waiters)):
+                    if waiters[0].call.closed:
+                        self.take_waiter(need)
+                    else:
+                        waiters.rotate(-1)
+
+    def add_receiving(self, size: int) -> None:
+        """Add `size`, which may be negative, to this client's and the server's `receiving_bytes`."""
+        self.receiving_bytes += size
+        self.shared.receiving_bytes += size
+
+
+class _Turn:
+    """The memory reservation and running-read slot of one `Client.read_in_turn` call."""
+
+    def __init__(self, client: Client, size: int, need: Need) -> None:
+        self._client = client
+        self._size = size
+        self._reads = 1 if need is Need.READ else 0
+        self._is_running = False
+
+    def run(self, read: Callable[[Callable[[], None]], None]) -> None:
+        self._is_running = True
+        self._count(1)
+        try:
+            read(self.end)
+        except FAULTS:
+            self.end()
+            raise
+
+    def end(self) -> None:
+        if self._is_running:
+            self._is_running = False
+            self._count(-1)
+
+    def _count(self, sign: int) -> None:
+        client, own = self._client, min(self._size, READ_BYTES)
+        client.running_reads += sign * self._reads
+        client.memory.used += sign * (self._size - own)
+        client.reserve(sign * own)
+
+
+class Backpressure:
+    """The server-wide backpressure state. It resumes waiting RPCs round-robin across clients.
+
+    Args:
+        can_commit: returns whether writes can be committed. If not, writes are not queued here, so that
+            queueing does not delay their timeouts.
+
+    Attributes:
+        memory: the memory used by all responses.
+        request_bytes: the size of all unanswered requests.
+        socket_bytes: the bytes in transport write buffers that the sockets have not accepted yet.
+        writers: the number of clients with proposals that have not been applied yet.
+        reply_bytes: the expected response size for a client's first in-flight write.
+        sorter: the only read that may sort many keys under memory pressure.
+        waiting: for each resource, the clients with waiting RPCs, in round-robin order.
+        waiting_clients: the number of entries in `waiting`, summed over all resources.
+        waits: for each resource, how many times an RPC had to wait.
+        slowed: the throttled clients that are reported to the operator; set by `rpc.port.overload_report`.
+    """
+
+    def __init__(self, scheduler: Scheduler, can_commit: Callable[[], bool]) -> None:
+        self.scheduler = scheduler
+        self._can_commit = can_commit
+        self.memory = QueueMemory()
+        self.response_bytes_max = self.request_bytes_max = self.short_bytes = 1 << 60
+        self.backlog_bytes_max = BACKLOG_BYTES_MAX
+        self.request_bytes = 0
+        self.socket_bytes = 0
+        self.write_bytes = 0
+        self.writers = 0
+        self.reply_bytes = 0
+        self.sorter: object = None
+        self.receiving_bytes = 0
+        self.waiting: dict[Need, dict[Client, None]] = {need: {} for need in Need}
+        self.waiting_clients = 0
+        self.waits = dict.fromkeys(Need, 0)
+        self.slowed: list[SlowedClient] = []
+        self._lines = list(self.waiting.items())
+        self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
+        # Large requests that are being received: their sizes, and the time of the first tick that saw each.
+        self._receiving: dict[Call, int] = {}
+        self._receiving_since: dict[Call, float] = {}
+        self._promised_bytes = 0
+
+    def set_limits(self, request_bytes_max: int, response_bytes_max: int) -> None:
+        """Set the server-wide memory budgets for requests and for responses."""
+        self.request_bytes_max = request_bytes_max
+        self.response_bytes_max = response_bytes_max
+        self.short_bytes = response_bytes_max // 4
+        self.backlog_bytes_max = min(BACKLOG_BYTES_MAX, response_bytes_max // 16)
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the server is under memory pressure: responses use a quarter of their budget or more."""
+        return self.memory.used >= self.short_bytes
+
+    def waiting_calls(self, need: Need) -> int:
+        """Return the number of RPCs that are waiting for the given resource."""
+        return sum(len(client.waiting[need]) for client in self.waiting[need])
+
+    def allows_write(self, own_bytes: int) -> bool:
+        """Return whether a client with `own_bytes` of in-flight proposals may propose another write."""
+        has_memory = (
+            self.reply_bytes <= SMALL_BYTES
+            or not self.write_bytes
+            or self.memory.used + self.write_bytes < self.response_bytes_max // 2
+        )
+        return (has_memory and own_bytes * self.writers < WRITE_BYTES_MAX) or not self._can_commit()
+
+    # Large requests.
+
+    def start_receiving(self, call: Call, size: int) -> None:
+        """Reserve memory for an admitted large request, until `stop_receiving` is called."""
+        self._receiving[call] = size
+        call.client.add_receiving(size)
+
+    def stop_receiving(self, call: Call) -> None:
+        """Release the memory that `start_receiving` reserved for this RPC, if any."""
+        size = self._receiving.pop(call, 0)
+        if size:
+            self._receiving_since.pop(call, None)
+            call.client.add_receiving(-size)
+            self.wake()
+
+    def overdue_requests(self, now: float) -> list[Call]:
+        """Return the RPCs whose requests are arriving too slowly under memory pressure. Call every second."""
+        since = self._receiving_since
+        overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
+        return overdue if self.receiving_bytes >= self.request_bytes_max // 8 else []
+
+    # Resuming waiting RPCs.
+
+    def tick(self) -> None:
+        """Drop waiters whose RPCs have ended, and mark each queue's head as overdue. Call every second."""
+        for client in {client: None for _, clients in self._lines for client in clients}:
+            client.drop_ended_calls()
+            for waiters in client.waiting.values():
+                waiters[0].is_overdue = True
+        self.wake()
+
+    def wake(self) -> None:
+        """Schedule a check of the waiting RPCs, because capacity may have become available."""
+        if self.waiting_clients and not self._work.size:
+            self.scheduler.enqueue(self._work, self._resume_next)
+
+    def _resume_next(self) -> None:
+        """Resume one waiting RPC for each resource that has capacity. This is one scheduler step."""
+        has_resumed = False
+        try:
+            for need, clients in self._lines:
+                client = self._find_turn(need, clients) if clients else None
+                if client is not None:
+                    has_resumed = True
+                    self._resume(need, client.take_waiter(need))
+        finally:
+            if has_resumed:
+                self.wake()
+            if not self._work.size:
+                self._promised_bytes = 0
+
+    def _find_turn(self, need: Need, clients: dict[Client, None]) -> Client | None:
+        # A resumed watcher allocates its memory only a few steps later, so count the bytes promised to it.
+        # Otherwise one free megabyte would resume all watchers, and each would read the store for nothing.
+        promised = self._promised_bytes if need is Need.MESSAGE else 0
+        self.memory.used += promised
+        found: Client | None = None
+        for client in clients:
+            first = client.waiting[need][0]
+            if first.call.closed or client.has_room(need, first.size, first.is_overdue):
+                found = client
+                break
+        self.memory.used -= promised
+        return found
+
+    def _resume(self, need: Need, waiter: Waiter) -> None:
+        if waiter.call.closed:
+            return
+        if need is Need.MESSAGE:
+            self._promised_bytes += waiter.size
+        try:
+            waiter.resume()
+        except FAULTS as fault:
+            waiter.call.fail(to_rpc_error(fault))
+
+
+# Backpressure without limits, for calls that do not come from a transport.
+UNLIMITED: Final = Backpressure(Scheduler(lambda step: None), lambda: False)

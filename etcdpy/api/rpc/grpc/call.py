@@ -1,0 +1,189 @@
+"""The interface between a gRPC service and the transport that carries its RPC.
+
+The transport creates a `Call` and invokes the callbacks that the service has set, for example when a message
+arrives. The service responds through the methods of `Call`. Both run on the event loop's thread, and a
+service may respond from within a callback.
+
+Every transport follows these rules:
+
+- A call ends exactly once: through `reply`, `finish` or `fail` from the service, or because the client
+  cancelled it, its deadline passed, or the connection was lost. All operations on an ended call are ignored,
+  so late callbacks are harmless.
+- `on_cancel` is called at most once, and only if the service did not end the call. `closed` is already true
+  at that point. When the deadline passes, the transport fails the call itself.
+- Stream messages are passed to `on_message` in order, one at a time. Messages that arrive before the service
+  has set its callbacks are buffered.
+- Sending never blocks. `pending_bytes` counts the bytes that the transport has not sent yet. Whenever it
+  drops back to `WRITABLE_BYTES`, `on_writable` is called, unless the call has ended. A service that sends a
+  lot of data must check `pending_bytes` and pause at a limit above `WRITABLE_BYTES`; with a lower limit it
+  would never be resumed. It must also check the server-wide memory budget through `client` (see
+  `rpc.grpc.backpressure`).
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, Final
+
+from mypy_extensions import mypyc_attr
+
+from etcdpy.api.rpc.grpc.backpressure import UNLIMITED, Client
+from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED
+
+if TYPE_CHECKING:
+    from asyncio import BaseTransport
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.api.rpc.grpc.errors import RpcError
+
+
+# The low-water mark for `on_writable`. It is small compared with what a fast client reads in one round trip,
+# but lets the service resume before the client runs out of data.
+WRITABLE_BYTES: Final = 32 * 1024
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Call(ABC):
+    """One RPC in progress. Each transport has a subclass.
+
+    Attributes:
+        path: `/package.Service/Method`.
+        metadata: the first value of each client header, by lower-case name. Invalid UTF-8 bytes appear as
+            lone surrogates. Binary (`-bin`) headers are omitted.
+        peer: the client's address, for logs.
+        client: the backpressure state of the RPC's connection.
+        deadline: the client's deadline in event loop time, or None.
+        counts: the metrics counters for this method and client version.
+        started_at: when the handler was invoked, or 0 if RPCs are not timed.
+    """
+
+    __slots__ = (
+        "client",
+        "counts",
+        "deadline",
+        "metadata",
+        "on_cancel",
+        "on_half_close",
+        "on_message",
+        "on_writable",
+        "path",
+        "peer",
+        "started_at",
+    )
+
+    def __init__(
+        self,
+        path: str,
+        metadata: dict[str, str],
+        peer: str,
+        deadline: float | None,
+        client: Client | None = None,
+    ) -> None:
+        self.client = Client(UNLIMITED, peer) if client is None else client
+        self.path = path
+        self.metadata = metadata
+        self.peer = peer
+        self.deadline = deadline
+        self.counts = UNCOUNTED
+        self.started_at = 0.0
+        self.on_message: Callable[[bytes], None] | None = None
+        self.on_half_close: Callable[[], None] | None = None
+        self.on_cancel: Callable[[], None] | None = None
+        self.on_writable: Callable[[], None] | None = None
+
+    # Unary calls: one response message.
+
+    @abstractmethod
+    def reply(self, message: bytes) -> None:
+        """Send the response of a unary RPC with status OK."""
+
+    def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:
+        """Send a unary response given as `head` followed by `parts`, whose total length is `size`.
+
+        The caller must not modify the parts, but may reuse them for other RPCs.
+        """
+        self.reply(head + b"".join(parts))
+
+    def start_long_reply(self, size: int) -> None:
+        """Start an incrementally sent unary response of exactly `size` bytes.
+
+        Send the bytes with `continue_long_reply`, then call `finish`. Requires `supports_long_reply`.
+        """
+        raise NotImplementedError
+
+    def continue_long_reply(self, parts: Sequence[bytes]) -> None:
+        """Send the next bytes of the message that `start_long_reply` has started."""
+        raise NotImplementedError
+
+    @property
+    def supports_long_reply(self) -> bool:
+        """Whether the transport can send a message while it is still being produced."""
+        return False
+
+    def memory_of_long_reply(self, size: int) -> int:
+        """Return the memory that a long reply needs up front; 0 if the transport streams it in parts."""
+        return 0
+
+    # Streams: any number of response messages.
+
+    @abstractmethod
+    def send(self, message: bytes) -> None:
+        """Send one message of a stream."""
+
+    def send_parts(self, parts: Sequence[bytes]) -> None:
+        """Send one message of a stream, given in parts that the transport need not join."""
+        self.send(b"".join(parts))
+
+    @abstractmethod
+    def finish(self) -> None:
+        """End the call with status OK, after all previously sent messages."""
+
+    # Methods for all kinds of calls.
+
+    def memory_of(self, size: int, part: object) -> int:
+        """Return the additional memory needed to send a message of `size` bytes.
+
+        `part` is a large buffer in the message, which the transport may already hold for other RPCs.
+        """
+        return size
+
+    @abstractmethod
+    def fail(self, error: RpcError) -> None:
+        """End the call with an error, after all previously sent messages."""
+
+    @abstractmethod
+    def pause_reading(self) -> None:
+        """Stop delivering request messages. The client can send until its flow-control window is full."""
+
+    @abstractmethod
+    def resume_reading(self) -> None:
+        """Resume delivering request messages."""
+
+    @property
+    @abstractmethod
+    def pending_bytes(self) -> int:
+        """Bytes sent by the service that the transport has not passed on yet."""
+
+    @property
+    @abstractmethod
+    def closed(self) -> bool:
+        """Whether the call has ended."""
+
+    @property
+    def certificate_name(self) -> str | None:
+        """Common name in the verified client certificate, possibly empty; None without a certificate."""
+        return None
+
+    @property
+    def transport(self) -> BaseTransport | None:
+        """The client's connection; None if the call has none."""
+        return None
+
+    def abort(self, error: RpcError) -> None:
+        """End the call with an error from outside its service, and notify the service via `on_cancel`."""
+        if self.closed:
+            return
+        on_cancel = self.on_cancel  # `fail` may clear it
+        self.fail(error)
+        if on_cancel is not None:
+            on_cancel()

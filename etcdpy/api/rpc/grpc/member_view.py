@@ -1,0 +1,242 @@
+"""The member interface that gRPC services use. `etcdpy.server.member_api` implements it; tests use fakes.
+
+Methods with a `done` parameter do not block. They call `done` exactly once on the event loop's thread,
+possibly before they return, and even if the client has disconnected. A `Result` holds either an error, or a
+response without a header plus the revision for that header.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.proto import rpc_pb2
+    from etcdpy.proto.usage_pb2 import UsageRequest
+    from etcdpy.server.apply.quota import SizedRequest
+    from etcdpy.server.background.usage_scans import UsageCaller
+    from etcdpy.server.logins import Caller
+    from etcdpy.server.proposals import Done, RequestIds
+    from etcdpy.server.report.counters import MemberMetrics
+    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.space.delete_size import DeletingRequest
+    from etcdpy.server.state import State
+    from etcdpy.state.auth import AuthInfo
+    from etcdpy.state.mvcc import HashKV
+
+
+class LimitsView(Protocol):
+    """The settings that services need."""
+
+    @property
+    def max_request_bytes(self) -> int:
+        """The value of `--max-request-bytes`."""
+
+    @property
+    def max_txn_ops(self) -> int:
+        """The value of `--max-txn-ops`."""
+
+    @property
+    def client_cert_auth(self) -> bool:
+        """Whether `--client-cert-auth` is set."""
+
+
+class SnapshotSource(Protocol):
+    """A snapshot of the backend, in the file format that clients download."""
+
+    @property
+    def size_bytes(self) -> int:
+        """Size of the whole snapshot."""
+
+    @property
+    def version(self) -> str:
+        """Storage version."""
+
+    def read(self, size: int, /) -> bytes:
+        """Return the next `size` bytes, or fewer at the end. Raises OSError if it was aborted."""
+
+    def close(self) -> None:
+        """Release the snapshot, whether or not it has been read completely."""
+
+
+class AuthView(Protocol):
+    """The part of the auth store that the router needs."""
+
+    @property
+    def is_enabled(self) -> bool:
+        """Whether authentication is enabled."""
+
+    def required_index(self, token: str, /) -> int:
+        """Return the log index that this member must have applied before it can validate the token."""
+
+
+class RoutedState(Protocol):
+    """The part of a member's state that the router needs."""
+
+    @property
+    def auth(self) -> AuthView:
+        """Users, roles and tokens."""
+
+
+class RoutedMember(Protocol):
+    """The member state that the router checks before it invokes a handler."""
+
+    @property
+    def leader_id(self) -> int:
+        """The leader's member ID, or 0 if there is no known leader."""
+
+    @property
+    def is_learner(self) -> bool:
+        """Whether this member is a learner."""
+
+    @property
+    def is_capable(self) -> bool:
+        """Whether this release can serve clients at the current cluster version."""
+
+    @property
+    def state(self) -> RoutedState:
+        """The replicated state. Do not keep a reference, because a received snapshot replaces it."""
+
+    @property
+    def applied_index(self) -> int:
+        """Index of the last entry that this member has applied."""
+
+    def confirm_read(self, done: Callable[[Exception | None], None]) -> None:
+        """Call `done(None)` once reading the local state is linearizable, or `done(error)` on failure."""
+
+    @property
+    def work(self) -> Scheduler:
+        """The scheduler, which runs long reads in steps."""
+
+
+class MemberView(RoutedMember, Protocol):
+    """The member's state and operations that are available to the gRPC services."""
+
+    @property
+    def refusal(self) -> str:
+        """The reason why peers reject this member, or an empty string if they accept it."""
+
+    @property
+    def cluster_id(self) -> int:
+        """Id of the cluster. Constant."""
+
+    @property
+    def member_id(self) -> int:
+        """Id of this member. Constant."""
+
+    @property
+    def raft_term(self) -> int:
+        """Current term."""
+
+    @property
+    def commit_index(self) -> int:
+        """Index of the last entry known to be committed."""
+
+    @property
+    def config(self) -> LimitsView:
+        """The configuration."""
+
+    @property
+    def state(self) -> State:
+        """The store, watch hub, lessor and so on. Do not keep a reference: a snapshot replaces it."""
+
+    @property
+    def metrics(self) -> MemberMetrics:
+        """Counters of this member."""
+
+    def clock(self) -> float:
+        """Return monotonic time in seconds."""
+
+    @property
+    def request_ids(self) -> RequestIds:
+        """Generator of lease ids."""
+
+    def propose(self, kind: str, data: bytes, done: Done, info: AuthInfo = ..., /) -> None:
+        """Propose a request. `done` is called when this member has applied it, or with an error.
+
+        `kind` is the field name in InternalRaftRequest. `data` is the serialized request, which is written to
+        the log unchanged. `info` identifies the caller if auth is enabled. Possible errors are Stopped,
+        TooManyRequests, RequestTooLarge, NoSpace if a volume is full, the timeout errors, and any error from
+        applying the request.
+        """
+
+    def propose_entry(self, encode: Callable[[int], bytes], done: Done) -> None:
+        """Propose an etcdpy extension entry. `encode` builds the entry's data from a request ID."""
+
+    def has_space(self, request: SizedRequest) -> bool:
+        """Return whether the quota allows the request. If not, the member also raises the NOSPACE alarm."""
+
+    def check_room_to_delete(self, request: DeletingRequest) -> None:
+        """Raise NoRoomToDelete if there is too little free disk space to delete the requested keys."""
+
+    def member_list(self) -> list[rpc_pb2.Member]:
+        """All members, sorted by id."""
+
+    def change_members(
+        self,
+        request: rpc_pb2.MemberAddRequest
+        | rpc_pb2.MemberRemoveRequest
+        | rpc_pb2.MemberUpdateRequest
+        | rpc_pb2.MemberPromoteRequest,
+        done: Done,
+        token: str = "",
+    ) -> None:
+        """Add, remove, update or promote a member. The response is the corresponding message.
+
+        The token is forwarded to the leader, which decides about promotions and checks the permission again.
+        """
+
+    def move_leader(self, target_id: int, done: Done) -> None:
+        """Transfer leadership, and call `done` once the target is the leader.
+
+        Possible errors are NotLeader, BadLeaderTransferee and TimeoutLeaderTransfer.
+        """
+
+    def maybe_renew_lease(self, lease_id: int) -> int | None:
+        """Renew a lease synchronously and return its TTL. If the result is None, use `renew_lease`."""
+
+    def renew_lease(self, lease_id: int, done: Done) -> None:
+        """Renew a lease, forwarding to the leader if needed.
+
+        The response is a LeaseKeepAliveResponse with ID and TTL. An unknown lease results in TTL 0 or
+        LeaseNotFound. If the lease is being revoked, `done` is called after the revocation.
+        """
+
+    def lease_time_to_live(self, request: rpc_pb2.LeaseTimeToLiveRequest, done: Done) -> None:
+        """Get the remaining TTL of a lease from the leader.
+
+        The response is a LeaseTimeToLiveResponse, with TTL -1 for an unknown lease.
+        """
+
+    def status(self) -> bytes:
+        """Return a serialized StatusResponse without header."""
+
+    def defragment(self, done: Done) -> None:
+        """Defragment the backend, to return unused space to the file system."""
+
+    def scan_usage(self, request: UsageRequest, caller: UsageCaller) -> None:
+        """Start a database usage scan for a validated request. Raises TooManyRequests."""
+
+    def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
+        """Compute the hash of the whole backend. `done` receives the hash or an error."""
+
+    def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
+        """Compute HashKV at a revision, 0 for the current one. `done` receives the hash or an error."""
+
+    def downgrade(self, request: rpc_pb2.DowngradeRequest, done: Done) -> None:
+        """Validate, enable or cancel a downgrade. The response is a DowngradeResponse with the version."""
+
+    def authenticate(self, request: rpc_pb2.AuthenticateRequest, done: Done, caller: Caller) -> None:
+        """Check a password and create a token. The response is an AuthenticateResponse with the token."""
+
+    def hash_password(
+        self, password: str, done: Callable[[str | None, Exception | None], None], caller: Caller
+    ) -> None:
+        """Hash a password for a proposal. Raises PasswordTooLong."""
+
+    def open_snapshot(self, done: Callable[[SnapshotSource | None, Exception | None], None]) -> None:
+        """Create a snapshot of all applied entries.
+
+        `done` receives either the snapshot, which it must close, or an error.
+        """

@@ -1,0 +1,127 @@
+"""Authentication and permission checks for calls, done by the services before they respond.
+
+A caller is identified by a token in the metadata, or by a verified certificate whose common name is a user.
+The certificate is used only with `--client-cert-auth`, and never for calls through a gateway, because it
+would be the gateway's own (CVE-2018-16886).
+
+These functions must only be called while `state.auth.is_enabled`. Writes are checked again when they are
+applied (`server.apply.permissions`).
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
+from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.proto.rpc_pb2 import TxnRequest
+    from etcdpy.server.space.delete_size import DeletingRequest
+
+# The metadata key that JSON gateways add to every forwarded RPC.
+GATEWAY_MARK: Final = "grpcgateway-accept"
+
+# Cached, because creating an AuthInfo costs 5% of a put, and a few users make most requests.
+_named_user: Final = lru_cache(maxsize=64)(AuthInfo)
+
+
+def token_of(call: Call) -> str | None:
+    """Return the caller's token, or None."""
+    token = call.metadata.get("token")
+    return call.metadata.get("authorization") if token is None else token
+
+
+def auth_info(member: MemberView, call: Call) -> AuthInfo:
+    """Return the caller's identity, or `NO_USER` if there is no token or certificate.
+
+    This also assigns the connection to that user for fair scheduling.
+
+    Raises:
+        InvalidAuthToken: the token is invalid.
+    """
+    auth = member.state.auth
+    token = token_of(call)
+    if token is not None:
+        info = auth.identify(token)
+    elif member.config.client_cert_auth and GATEWAY_MARK not in call.metadata:
+        name = call.certificate_name
+        # An empty common name is treated as an unknown user.
+        info = NO_USER if name is None else _named_user(name, auth.revision)
+    else:
+        return NO_USER
+    call.client.user = info.username
+    return info
+
+
+def user_info(member: MemberView, call: Call) -> AuthInfo:
+    """Return the caller's identity, and reject anonymous callers.
+
+    Raises:
+        InvalidAuthToken: the token is invalid.
+        UserEmpty: there is neither a token nor a certificate.
+    """
+    info = auth_info(member, call)
+    if info is NO_USER:
+        raise UserEmpty
+    return info
+
+
+def check_admin(member: MemberView, call: Call) -> None:
+    """Raise an error unless the caller has the root role."""
+    member.state.auth.check_admin(auth_info(member, call))
+
+
+def check_read(member: MemberView, call: Call, key: bytes, range_end: bytes = b"") -> None:
+    """Raise an error unless the caller may read all keys of the range."""
+    info = auth_info(member, call)
+    member.state.auth.check_read(info, key, range_end)
+    _check_revision(member, info)
+
+
+def check_txn_read(member: MemberView, call: Call, request: TxnRequest) -> None:
+    """Raise an error unless the caller may execute a read-only Txn."""
+    info = auth_info(member, call)
+    member.state.permissions.check_txn(info, request)
+    _check_revision(member, info)
+
+
+def may_delete(member: MemberView, call: Call, request: DeletingRequest) -> bool:
+    """Return whether the caller has all permissions for a request, according to this member's state.
+
+    Raises:
+        InvalidAuthToken: the token is invalid.
+    """
+    info, permissions = auth_info(member, call), member.state.permissions
+    try:
+        if isinstance(request, DeleteRangeRequest):
+            permissions.check_delete(info, request)
+        elif isinstance(request, LeaseRevokeRequest):
+            permissions.check_revoke(info, request)
+        else:
+            permissions.check_txn(info, request)
+    except AuthError:
+        return False
+    return True
+
+
+def check_lease(member: MemberView, call: Call, lease_id: int) -> None:
+    """Raise an error unless the caller may keep a lease alive."""
+    member.state.permissions.check_lease(user_info(member, call), lease_id)
+
+
+def check_lease_keys(member: MemberView, call: Call, lease_ids: list[int]) -> None:
+    """Raise an error unless the caller may see the keys attached to the leases."""
+    member.state.permissions.check_lease_keys(user_info(member, call), lease_ids)
+
+
+def _check_revision(member: MemberView, info: AuthInfo) -> None:
+    """Raise AuthOldRevision unless a signed token matches this member's auth revision.
+
+    The token may be newer than this member's state, in which case its permissions are not known here.
+    """
+    if info.revision not in (0, member.state.auth.revision):
+        raise AuthOldRevision

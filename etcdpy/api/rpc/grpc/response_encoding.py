@@ -1,0 +1,155 @@
+"""Fast encoders for common responses, and a parser for single-key reads, that avoid protobuf objects.
+
+Every etcd response begins with the field `header = 1`, and only the header depends on the member. A response
+is therefore a header from `HeaderEncoder` followed by a *body* with the other fields. Range bodies are built
+by concatenating the stored key-values, which are serialized `mvccpb.KeyValue` messages. Other bodies
+are messages serialized without a header.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from etcdpy.proto.wire.parts import total_size
+from etcdpy.proto.wire.protobuf import encode_varint
+
+_TAG_HEADER: Final = b"\x0a"
+_TAG_CLUSTER_ID: Final = b"\x08"
+_TAG_MEMBER_ID: Final = b"\x10"
+_TAG_REVISION: Final = b"\x18"
+_TAG_RAFT_TERM: Final = b"\x20"
+_TAG_RANGE_RESPONSE: Final = b"\x0a"  # in a RangeStreamResponse
+
+
+class HeaderEncoder:
+    """Encodes response headers. The last one is cached, because all reads between two writes share it."""
+
+    def __init__(self, cluster_id: int, member_id: int) -> None:
+        self._identity = b"".join(
+            tag + encode_varint(number)
+            for tag, number in ((_TAG_CLUSTER_ID, cluster_id), (_TAG_MEMBER_ID, member_id))
+            if number
+        )
+        self._revision = -1
+        self._term = -1
+        self._term_field = b""
+        self._encoded = b""
+
+    def encode(self, revision: int, term: int) -> bytes:
+        """Encode a header with tag and length. Revision 0 is left out."""
+        if revision == self._revision and term == self._term:
+            return self._encoded
+        if term != self._term:
+            self._term_field = _TAG_RAFT_TERM + encode_varint(term) if term else b""
+        revision_field = _TAG_REVISION + encode_varint(revision) if revision else b""
+        size = encode_varint(len(self._identity) + len(revision_field) + len(self._term_field))
+        self._revision = revision
+        self._term = term
+        self._encoded = b"%b%b%b%b%b" % (_TAG_HEADER, size, self._identity, revision_field, self._term_field)
+        return self._encoded
+
+
+# Cache of the encoded tag and length of RangeResponse.kvs, by key-value size. Sizes repeat, so a large
+# response shares these objects. Larger sizes are rare and are not cached.
+_KV_PREFIXES: Final[dict[int, bytes]] = {}
+_CACHED_SIZE_MAX: Final = 1 << 14
+
+# Range responses below this size are joined before sending, which is faster than sending parts.
+LIST_BYTES_MIN: Final = 1 << 16
+# Chunks below this size are cheaper to join than to queue as separate parts.
+JOINED_BYTES_MAX: Final = 1 << 18
+# From this size on, copying a key-value costs more than queueing it as a separate part.
+PART_BYTES_MIN: Final = 1024
+
+
+def encode_range(header: bytes, kvs: list[bytes], count: int, more: bool) -> bytes:
+    """Encode a RangeResponse from an encoded header, which may be empty, and serialized key-values.
+
+    The key-values are copied only once.
+    """
+    tail = range_tail(count, more)
+    if len(kvs) == 1:
+        return encode_single(header, kvs[0], tail)
+    return b"".join((header, *kv_fields(kvs), tail))
+
+
+@dataclass(frozen=True, slots=True)
+class EncodedList:
+    """A RangeResponse of many keys without its header, in parts with a total length of `size`."""
+
+    parts: list[bytes]
+    size: int
+
+
+def encode_list(kvs: list[bytes], count: int, more: bool) -> EncodedList:
+    """Encode a RangeResponse as parts, without copying the key-values."""
+    parts = kv_fields(kvs)
+    parts.append(range_tail(count, more))
+    return EncodedList(parts, total_size(parts))
+
+
+def range_tail(count: int, more: bool) -> bytes:
+    """Encode `more` and `count`, the fields that follow the key-values in a RangeResponse."""
+    tail = b"\x18\x01" if more else b""
+    return tail + b"\x20" + encode_varint(count) if count else tail
+
+
+def kv_fields(kvs: list[bytes]) -> list[bytes]:
+    """Return the key-values as RangeResponse fields, each preceded by a part with its tag and length."""
+    parts = []
+    for kv in kvs:
+        prefix = _KV_PREFIXES.get(len(kv))
+        if prefix is None:
+            prefix = b"\x12" + encode_varint(len(kv))
+            if len(kv) < _CACHED_SIZE_MAX:
+                _KV_PREFIXES[len(kv)] = prefix
+        parts.append(prefix)
+        parts.append(kv)
+    return parts
+
+
+def encode_kvs(kvs: list[bytes]) -> list[bytes]:
+    """Encode key-values as fields of a RangeResponse. Large ones are not copied."""
+    parts = kv_fields(kvs)
+    return [b"".join(parts)] if total_size(parts) < JOINED_BYTES_MAX else parts
+
+
+def encode_stream_chunk(header: bytes, kvs: list[bytes], tail: bytes) -> list[bytes]:
+    """Encode a RangeStreamResponse as parts. The key-values are copied only if they are small on average.
+
+    `header` and `tail` (see `range_tail`) are empty, except in the last message of a stream.
+    """
+    parts = kv_fields(kvs)
+    size = total_size(parts)
+    parts.insert(0, b"%b%b%b" % (_TAG_RANGE_RESPONSE, encode_varint(len(header) + size + len(tail)), header))
+    if tail:
+        parts.append(tail)
+    return parts if size > PART_BYTES_MIN * len(kvs) else [b"".join(parts)]
+
+
+def encode_single(header: bytes, kv: bytes, tail: bytes = b"\x20\x01") -> bytes:
+    """Encode a RangeResponse with one key-value. The default `tail` encodes `count = 1`."""
+    return b"%b\x12%b%b%b" % (header, encode_varint(len(kv)), kv, tail)
+
+
+def encode_renewal(header: bytes, lease_id: int, ttl: int) -> bytes:
+    """Encode the LeaseKeepAliveResponse for a renewed lease."""
+    return b"%b\x10%b\x18%b" % (header, encode_varint(lease_id), encode_varint(ttl))
+
+
+def single_key(data: bytes) -> tuple[bytes, bool] | None:
+    """Parse a RangeRequest for one short key. Return (key, serializable), or None for other requests.
+
+    Most reads have this form. Parsing it by hand is ten times faster than decoding a message and checking its
+    fields.
+    """
+    size = len(data)
+    if size < 3 or data[0] != 0x0A or not 0 < data[1] < 0x80:
+        return None
+    end = data[1] + 2
+    if size == end:
+        return data[2:], False
+    if size == end + 2 and data[end:] == b"\x38\x01":  # serializable = 7, true
+        return data[2:end], True
+    return None

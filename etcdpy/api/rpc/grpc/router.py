@@ -1,0 +1,243 @@
+"""The gRPC router: finds the method for an RPC's path and runs the checks that all methods share.
+
+The checks run in etcd's order, so that an RPC with two problems gets the same status as in etcd: cluster
+capabilities, learner status, client version, presence of a leader. Each method does any further checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from enum import Enum, auto
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from google.protobuf.message import DecodeError
+from mypy_extensions import mypyc_attr
+
+from etcdpy.api.rpc.grpc.backpressure import WRITE_BYTES_MAX, Backpressure, Need
+from etcdpy.api.rpc.grpc.call import Call
+from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED, CallMetrics
+from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error, unknown_path
+from etcdpy.api.rpc.grpc.permissions import token_of
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.server.errors import InvalidClientApiVersion, NoLeader, NotCapable, NotSupportedForLearner
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.errors import RpcError
+    from etcdpy.api.rpc.grpc.member_view import RoutedMember
+
+# A stream that requires a leader is aborted after this many consecutive checks find none. The checks are one
+# election timeout apart, so a single election does not abort the stream.
+LEADERLESS_CHECKS_MAX: Final = 3
+
+
+class Kind(Enum):
+    """Whether the request and the response of a method are single messages or streams."""
+
+    UNARY = auto()  # called with the request, responds with `reply`
+    SERVER_STREAM = auto()  # called with the request, responds with `send` and `finish`
+    BIDI_STREAM = auto()  # called when the headers arrive, receives requests in `on_message`
+
+    @property
+    def label(self) -> str:
+        """Value of the label `grpc_type` in metrics."""
+        return self.name.lower()
+
+    @property
+    def has_one_request(self) -> bool:
+        """Whether the client sends exactly one message."""
+        return self is not Kind.BIDI_STREAM
+
+    @property
+    def has_one_response(self) -> bool:
+        """Whether a successful call has exactly one response message."""
+        return self is Kind.UNARY
+
+
+class OnLearner(Enum):
+    """Whether a learner may serve a method."""
+
+    NEVER = auto()
+    ALWAYS = auto()
+    IF_SERIALIZABLE = auto()  # if the RangeRequest is serializable
+
+
+@dataclass(frozen=True, slots=True)
+class Method:
+    """A gRPC method. `handler` receives the call and the request, which is empty for a BIDI_STREAM.
+
+    If `writes` is set, the RPC is delayed while its client has too many proposals in flight.
+    """
+
+    path: str
+    kind: Kind
+    handler: Callable[[Call, bytes], None]
+    on_learner: OnLearner = OnLearner.NEVER
+    writes: bool = False
+
+
+class LeaderRequirement:
+    """Ends streams with `hasleader` in their metadata when this member has had no leader for some time."""
+
+    def __init__(self, member: RoutedMember) -> None:
+        self._member = member
+        self._calls: set[Call] = set()
+        self._checks_without_leader = 0
+
+    def add(self, call: Call) -> None:
+        """Track a stream that requires a leader. It is dropped automatically after it ends."""
+        self._calls.add(call)
+
+    def check(self) -> None:
+        """Abort the tracked streams if the leader stays missing. Call this once per election timeout."""
+        self._calls = {call for call in self._calls if not call.closed}
+        if self._member.leader_id:
+            self._checks_without_leader = 0
+            return
+        self._checks_without_leader += 1
+        if self._checks_without_leader < LEADERLESS_CHECKS_MAX:
+            return
+        error = to_rpc_error(NoLeader())
+        calls, self._calls = self._calls, set()
+        for call in calls:
+            call.abort(error)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Router:
+    """Dispatches RPCs to their methods by path.
+
+    A transport calls `method` when the headers arrive, and `start` once the handler can be invoked.
+    """
+
+    def __init__(self, member: RoutedMember, methods: Iterable[Method]) -> None:
+        self._member = member
+        self.work = member.work
+        self.backpressure = Backpressure(member.work, lambda: member.leader_id != 0)
+        self._methods = {method.path: method for method in methods}
+        self.metrics = CallMetrics(self._methods.values())
+        self.clock: Callable[[], float] | None = None
+        """The clock for timing RPCs. Set only for `--metrics=extensive` or slow request warnings."""
+        self._services = frozenset(path[1:].rpartition("/")[0] for path in self._methods)
+        self.leader_requirement = LeaderRequirement(member)
+
+    @property
+    def paths(self) -> list[str]:
+        """The paths of all methods."""
+        return list(self._methods)
+
+    def method(self, path: str) -> Method | None:
+        """Return the method of a path, or None."""
+        return self._methods.get(path)
+
+    def unknown(self, path: str) -> RpcError:
+        """Return the error for a path that matches no method."""
+        return unknown_path(path, self._services)
+
+    def start(self, method: Method, call: Call, data: bytes = b"") -> None:
+        """Count the RPC, run the shared checks, and invoke its handler. Any request error fails the RPC."""
+        member, metadata, counts = self._member, call.metadata, call.counts
+        counts.started += 1
+        counts.received_bytes += len(data)
+        if self.clock is not None:
+            call.started_at = self.clock()
+        try:
+            if not member.is_capable:
+                raise NotCapable
+            if member.is_learner:
+                _check_learner(method, data)
+            version = metadata.get("client-api-version")
+            if version is not None and not version.isascii():
+                _check_utf8(version)
+        except FAULTS as error:
+            counts.refused += 1
+            call.fail(to_rpc_error(error))
+            return
+        try:
+            if metadata.get("hasleader") == "true":
+                if not member.leader_id:
+                    raise NoLeader
+                if method.kind is not Kind.UNARY:
+                    self.leader_requirement.add(call)
+            if metadata and member.state.auth.is_enabled and self._wait_for_token(method, call, data):
+                return
+            client = call.client
+            # Check the cheap counters first, so that most RPCs skip the slow read of `method.writes`.
+            if (
+                client.waiting
+                or client.write_bytes * client.shared.writers >= WRITE_BYTES_MAX
+                or client.memory.used + client.shared.write_bytes >= client.shared.short_bytes
+            ):
+                self._handle_in_turn(method, call, data)
+            else:
+                method.handler(call, data)
+        except FAULTS as error:
+            _fail(method, call, data, error)
+
+    def _handle_in_turn(self, method: Method, call: Call, data: bytes) -> None:
+        if not method.writes or call.client.admits(Need.WRITE):
+            method.handler(call, data)
+        else:
+            call.client.wait(call, Need.WRITE, len(data), partial(self._resume_write, method, call, data))
+
+    def _resume_write(self, method: Method, call: Call, data: bytes) -> None:
+        if call.metadata.get("hasleader") == "true" and not self._member.leader_id:
+            raise NoLeader
+        method.handler(call, data)
+
+    def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
+        """Delay the RPC if the login for its token may not be applied here yet. Return True if delayed.
+
+        The client may have logged in on a member that is further ahead. The login was committed before the
+        client received the token, so it has been applied here once a linearizable read is confirmed. Waiting
+        for that confirmation also bounds the delay for an invalid token.
+        """
+        token = token_of(call)
+        index = 0 if token is None else self._member.state.auth.required_index(token)
+        if index <= self._member.applied_index:
+            return False
+
+        def start_call(failure: Exception | None) -> None:
+            # If the confirmation failed, for example without a quorum, check the token against local state.
+            if call.closed:
+                return
+            try:
+                self._handle_in_turn(method, call, data)
+            except FAULTS as error:
+                call.fail(to_rpc_error(error))
+            call.resume_reading()
+
+        if not method.kind.has_one_request:
+            call.pause_reading()  # until the method has set `on_message`
+        self._member.confirm_read(start_call)
+        return True
+
+
+def _fail(method: Method, call: Call, data: bytes, error: Exception) -> None:
+    if isinstance(error, DecodeError) and method.kind is Kind.UNARY:
+        # As in etcd, a unary RPC whose request cannot be decoded is not counted in the metrics.
+        call.counts.started -= 1
+        call.counts.received_bytes -= len(data)
+        call.counts = UNCOUNTED
+    call.fail(to_rpc_error(error, in_stream=method.kind is not Kind.UNARY))
+
+
+def _check_learner(method: Method, data: bytes) -> None:
+    match method.on_learner:
+        case OnLearner.ALWAYS:
+            return
+        case OnLearner.IF_SERIALIZABLE:
+            if decode_request(RangeRequest, data).serializable:
+                return
+        case OnLearner.NEVER:
+            pass
+    raise NotSupportedForLearner
+
+
+def _check_utf8(version: str) -> None:
+    try:
+        version.encode()
+    except UnicodeEncodeError:
+        raise InvalidClientApiVersion from None

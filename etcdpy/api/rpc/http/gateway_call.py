@@ -1,0 +1,295 @@
+"""An RPC over the JSON gateway, which queues the service's responses until they are written."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from io import BytesIO
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
+from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.api.rpc.grpc.backpressure import Client
+    from etcdpy.api.rpc.http.gateway_range import RangeJson
+
+# Queued stream messages are batched into one write until they reach this size.
+WRITE_BYTES_MAX = 256 * 1024
+# Memory multiplier for stream and WebSocket messages, which are held as protobuf, text and encoded text.
+WHOLE_MESSAGE_COPIES = 4
+
+
+class GatewayCall(Call):
+    """An RPC over the JSON gateway.
+
+    The service uses the methods of `Call`. The gateway uses the remaining methods, and must call `release` at
+    the end.
+
+    Attributes:
+        copies: the memory that a message occupies until it is written, as a multiple of its size.
+        range_json: set for a Range RPC, to convert a large response to JSON incrementally.
+        is_converted: whether incremental conversion has started. The queue then holds JSON fragments.
+    """
+
+    __slots__ = (
+        "_changed",
+        "_has_request_ended",
+        "_is_above_writable",
+        "_long_reply",
+        "_outgoing",
+        "_outgoing_bytes",
+        "_readable",
+        "_request_bytes",
+        "_reserved_bytes",
+        "_status",
+        "_timer",
+        "clock",
+        "copies",
+        "is_converted",
+        "range_json",
+        "transport",
+    )
+
+    def __init__(
+        self,
+        path: str,
+        metadata: dict[str, str],
+        peer: str,
+        deadline: float | None,
+        client: Client | None = None,
+    ) -> None:
+        super().__init__(path, metadata, peer, deadline, client)
+        self.copies = 1
+        self.range_json: RangeJson | None = None
+        self.is_converted = False
+        self._reserved_bytes = 0
+        self._request_bytes = 0
+        self._outgoing: deque[bytes] = deque()
+        self._outgoing_bytes = 0
+        self._long_reply: BytesIO | None = None
+        self._is_above_writable = False
+        self._changed = asyncio.Event()
+        self._readable = asyncio.Event()
+        self._readable.set()
+        self._has_request_ended = False
+        self._status: RpcError | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        # The clock that `started_at` was read from.
+        self.clock: Callable[[], float] = time.perf_counter
+        self.transport: asyncio.BaseTransport | None = None
+
+    # Methods called by the service.
+
+    def reply(self, message: bytes) -> None:
+        """Queue the response of a unary RPC and end the RPC."""
+        self.send(message)
+        self.finish()
+
+    def send(self, message: bytes) -> None:
+        """Queue one message."""
+        if self._status is None:
+            self.counts.sent(len(message))
+            self._queue(message)
+
+    def _queue(self, message: bytes) -> None:
+        self._outgoing.append(message)
+        self._outgoing_bytes += len(message)
+        self._reserve(self.copies * self._outgoing_bytes)
+        self._is_above_writable = self._is_above_writable or self._outgoing_bytes > WRITABLE_BYTES
+        self._changed.set()
+
+    @property
+    def supports_long_reply(self) -> bool:
+        """Always True, so that large ranges are read incrementally."""
+        return True
+
+    def memory_of(self, size: int, part: object) -> int:
+        """Return the memory needed for a message and its copies. Gateway RPCs share no buffers."""
+        return self.copies * size
+
+    def memory_of_long_reply(self, size: int) -> int:
+        """Return the memory needed for the whole response, or 0 if it is converted incrementally."""
+        return self.copies * size if self.range_json is None else 0
+
+    def _reserve(self, total: int) -> None:
+        # Cap the reservation: a huge message must get through eventually without starving other clients.
+        total = min(total, self.client.shared.short_bytes)
+        self.client.reserve(total - self._reserved_bytes)
+        self._reserved_bytes = total
+
+    def start_long_reply(self, size: int) -> None:
+        """Start a large response, either converting it to JSON incrementally or buffering it whole."""
+        if self.range_json is None:
+            self._long_reply = BytesIO()
+            self._reserve(self.copies * size)
+        else:
+            self.counts.sent(size)
+            self.is_converted, self.copies = True, 2  # the second copy is in the transport's buffer
+
+    def continue_long_reply(self, parts: Sequence[bytes]) -> None:
+        """Add the next bytes of the response started by `start_long_reply`."""
+        if self._long_reply is not None:
+            self._long_reply.writelines(parts)
+        elif self.range_json is not None and not self.closed and (chunk := b"".join(parts)):
+            self._queue(self.range_json.convert(chunk))
+
+    def finish(self) -> None:
+        """End the call with status OK, after all queued messages."""
+        if self._long_reply is not None:
+            self.send(self._long_reply.getvalue())
+        elif self.range_json is not None and self.is_converted and not self.closed:
+            self._queue(self.range_json.end())
+        self._end(RpcError(Code.OK, ""))
+
+    def fail(self, error: RpcError) -> None:
+        """End the call with an error, after all queued messages."""
+        self._end(error)
+
+    def _end(self, status: RpcError) -> None:
+        if self._status is None:
+            self._status = status
+            self._long_reply = None
+            self.client.shared.stop_receiving(self)
+            # Break the reference cycles between the call and the service.
+            self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+            self._count(status.code)
+            self._readable.set()
+            self._changed.set()
+            if self._timer is not None:
+                self._timer.cancel()
+
+    def _count(self, code: Code) -> None:
+        if code is Code.OK:
+            self.counts.replied += 1
+        else:
+            self.counts.failed[code] += 1
+        if self.started_at:
+            self.counts.ended(self.clock() - self.started_at)
+
+    def pause_reading(self) -> None:
+        """Stop reading messages from the client."""
+        self._readable.clear()
+
+    def resume_reading(self) -> None:
+        """Resume reading messages from the client."""
+        self._readable.set()
+
+    @property
+    def pending_bytes(self) -> int:
+        """Bytes of messages that have not been written yet."""
+        return self._outgoing_bytes
+
+    @property
+    def closed(self) -> bool:
+        """Whether the call has ended."""
+        return self._status is not None
+
+    # Methods called by the gateway.
+
+    @property
+    def status(self) -> RpcError:
+        """The final gRPC status. Only valid once the call is closed."""
+        assert self._status is not None, f"{self.path} has not ended"
+        return self._status
+
+    def start_deadline(self) -> None:
+        """Start the deadline timer, or fail the call immediately if the deadline has passed."""
+        if self.deadline is not None:
+            loop = asyncio.get_running_loop()
+            if self.deadline <= loop.time():
+                self.fail(CALLER_DEADLINE)
+            else:
+                self._timer = loop.call_at(self.deadline, self.abort, CALLER_DEADLINE)
+
+    def cancel(self) -> None:
+        """End the call because the client has disconnected. Ignored if it has ended already."""
+        self.abort(CALLER_CANCELED)
+
+    def release(self) -> None:
+        """End the call if it has not ended, and release its memory."""
+        self.cancel()
+        self._outgoing.clear()
+        self._reserve(0)
+        self.client.shared.request_bytes -= self._request_bytes
+        self._request_bytes = 0
+        if self.client.engine is None:  # an HTTP/1.1 `Client` has only this call
+            self.client.drop_ended_calls()
+
+    async def wait_to_receive(self, size: int) -> None:
+        """Wait until the memory budget admits a request of `size` bytes, or until the call ends."""
+        client = self.client
+        if size <= SMALL_BYTES:
+            return
+
+        def start() -> None:
+            client.shared.start_receiving(self, size)
+            self._readable.set()
+
+        if client.admits(Need.REQUEST, size):
+            start()
+        else:
+            self._readable.clear()
+            client.wait(self, Need.REQUEST, size, start)
+            await self._readable.wait()
+
+    def received(self, size: int) -> None:
+        """Replace the memory reservation for the request with its actual size, now that it has arrived."""
+        self.client.shared.stop_receiving(self)
+        self.client.shared.request_bytes += size
+        self._request_bytes += size
+
+    def abort(self, error: RpcError) -> None:
+        """End the call with an error raised by the transport rather than by the service."""
+        self._end_request()
+        super().abort(error)
+
+    def receive(self, data: bytes) -> None:
+        """Pass a message of the client to the service."""
+        if not self.closed and self.on_message is not None:
+            self.counts.received += 1
+            self.counts.received_bytes += len(data)
+            self.on_message(data)
+
+    def half_close(self) -> None:
+        """Notify the service that the client has finished sending messages."""
+        self._end_request()
+        if not self.closed and self.on_half_close is not None:
+            self.on_half_close()
+
+    def _end_request(self) -> None:
+        """Count the end of a request stream as one received message in the metrics, like `Http2Call`."""
+        if not self.closed and not self._has_request_ended:
+            self._has_request_ended = True
+            self.counts.received += 1
+
+    async def wait_for_output(self) -> None:
+        """Wait until a message is queued or the call has ended."""
+        await self._changed.wait()
+        self._changed.clear()
+
+    async def wait_readable(self) -> None:
+        """Wait while reading is paused."""
+        await self._readable.wait()
+
+    def take_messages(self) -> list[bytes]:
+        """Remove and return queued messages for one write. They count as pending until `mark_written`."""
+        messages: list[bytes] = []
+        size = 0
+        while self._outgoing and size < WRITE_BYTES_MAX:
+            messages.append(self._outgoing.popleft())
+            size += len(messages[-1])
+        return messages
+
+    def mark_written(self, messages: list[bytes]) -> None:
+        """Subtract written messages from the pending bytes, and notify the service if it may send again."""
+        self._outgoing_bytes -= sum(map(len, messages))
+        self._reserve(self.copies * self._outgoing_bytes)
+        if self._is_above_writable and self._outgoing_bytes <= WRITABLE_BYTES:
+            self._is_above_writable = False
+            if self.on_writable is not None and not self.closed:
+                self.on_writable()

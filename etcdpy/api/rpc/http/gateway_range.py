@@ -1,0 +1,37 @@
+"""Converts a RangeResponse to JSON while it is read from the store, so that it is never fully in memory."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from etcdpy.api.rpc.http.gateway_json import encode
+from etcdpy.proto.rpc_pb2 import RangeResponse
+
+_KVS_TAG: Final = 0x12
+_KVS_START: Final = '"kvs":['
+
+
+class RangeJson:
+    """Incrementally converts one RangeResponse to JSON.
+
+    The input chunks are the header, then any number of runs of key-values, then the remaining fields.
+    """
+
+    def __init__(self) -> None:
+        self._has_started = False
+        self._is_in_kvs = False
+
+    def convert(self, chunk: bytes) -> bytes:
+        """Return the JSON fragment for the next protobuf chunk, which must not be empty."""
+        fields = encode(RangeResponse.FromString(chunk))[1:-1]
+        before = "," if self._has_started else "{"
+        was_in_kvs, self._is_in_kvs, self._has_started = self._is_in_kvs, chunk[0] == _KVS_TAG, True
+        if self._is_in_kvs:
+            fields = fields[len(_KVS_START) if was_in_kvs else 0 : -1]
+        elif was_in_kvs:
+            before = "],"
+        return (before + fields).encode()
+
+    def end(self) -> bytes:
+        """Return the closing brackets of the JSON response."""
+        return b"]}" if self._is_in_kvs else b"}"

@@ -1,0 +1,22 @@
+"""The `/version` endpoint."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.responses import JSON, allow_method
+from etcdpy.server.report.status import versions_json
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.net.http1.messages import Handler, Request
+
+
+def version_route(member: MemberView) -> tuple[str, Handler]:
+    """Return the path and the handler that reports the versions of server, cluster and database schema."""
+
+    async def show(request: Request) -> Response:
+        return Response(200, versions_json(member.state), JSON)
+
+    return "/version", allow_method(show)

@@ -1,0 +1,422 @@
+"""One client connection: detects HTTP/2 or HTTP/1.1 and moves bytes between the socket and the protocol.
+
+HTTP/2 begins with a fixed preface; anything else is HTTP/1.1 and is handed over to `etcdpy.net.http1`. For
+HTTP/2, received bytes go to the engine, and its output is written once per event loop iteration, however many
+RPCs completed. A TLS connection starts in `etcdpy.api.rpc.port.tls_transport`, which performs the handshake and
+supplies the common name of the client's certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, Protocol
+
+from etcdpy.api.rpc.grpc.errors import to_rpc_error
+from etcdpy.api.rpc.grpc.http2_calls import GrpcConnection
+from etcdpy.api.rpc.port.overload_report import Reason
+from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
+from etcdpy.server.errors import Stopped
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.port.port import Port
+
+# The transport's write buffer limit, above which the engine is paused. It can be small: the kernel's buffer
+# keeps the network busy, and data left in the engine's queues is shared between connections.
+WRITE_BUFFER_BYTES: Final = 16 * 1024
+# The reduced write size that is used while transport write buffers hold a lot of memory in total.
+SHORT_WRITE_BYTES: Final = 16 * 1024
+# Maximum queued bytes that all connections together write before yielding to the event loop.
+TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
+# Per-connection budget for one event loop iteration: the frames (a small request counts as one) or TLS
+# records processed, the response bytes queued, and one socket read. Reading pauses after a read of
+# `TURN_BYTES_MAX`, because uvloop would immediately read again.
+TURN_FRAMES_MAX: Final = 256
+TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
+TURN_BYTES_MAX: Final = 240_000
+# When request memory is low, a connection with waiting writes stops reading. It is rechecked every `PAUSE_S`,
+# and read at least every `PAUSE_S_MAX`.
+PAUSE_S: Final = 0.02
+PAUSE_S_MAX: Final = 1.0
+
+
+class ServedProtocols(Enum):
+    """The protocols that a listener serves: gRPC, other HTTP requests, or both."""
+
+    ALL = auto()
+    GRPC = auto()  # HTTP is served on separate listeners
+    HTTP = auto()
+
+
+class Connection(asyncio.Protocol):
+    """A client connection that detects its protocol, then serves HTTP/2 or hands over to HTTP/1.1."""
+
+    __slots__ = (
+        "_certificate_name",
+        "_closed_at",
+        "_engine",
+        "_first_bytes",
+        "_is_in_engine",
+        "_is_over_budget",
+        "_is_secure",
+        "_loop",
+        "_opened_at",
+        "_port",
+        "_protocols",
+        "_socket_bytes",
+        "grpc",
+        "is_flush_scheduled",
+        "is_in_backlog",
+        "transport",
+    )
+
+    def __init__(
+        self,
+        port: Port,
+        protocols: ServedProtocols,
+        *,
+        is_secure: bool = False,
+        certificate_name: str | None = None,
+    ) -> None:
+        self._port = port
+        self._protocols = protocols
+        self._loop = port.loop
+        self._is_secure = is_secure
+        self._certificate_name = certificate_name
+        self.transport: asyncio.Transport
+        self._opened_at = port.loop.time()
+        self._first_bytes = b""
+        self._engine: Engine | None = None
+        self.grpc: GrpcConnection | None = None
+        self._is_in_engine = False
+        """Whether we are inside an engine call. Its caller handles the output, so no flush is needed."""
+        self._is_over_budget = False
+        self.is_flush_scheduled = False
+        self.is_in_backlog = False
+        self._socket_bytes = 0
+        self._closed_at: float | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Register with the port, which limits the number of connections."""
+        if self._port.add(self, transport):
+            self.start(transport)
+        else:
+            transport.abort()  # type: ignore[attr-defined]  # uvloop's transports derive from nothing
+
+    def start(self, transport: asyncio.BaseTransport) -> None:
+        """Start serving a transport that is already registered with the port."""
+        self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
+        if self._is_secure and transport.get_extra_info("ssl_object").selected_alpn_protocol() == "h2":
+            self._start_http2(b"")
+
+    def data_received(self, data: bytes) -> None:
+        """Feed data to the engine, and flush its output now or at the end of this loop iteration."""
+        engine = self._engine
+        if engine is None:
+            self._detect_protocol(data)
+            return
+        self._is_in_engine = True
+        engine.receive_data(data, self._loop.time(), TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX)
+        self._is_in_engine = False
+        grpc = self.grpc
+        if (
+            engine.has_more
+            or len(data) >= TURN_BYTES_MAX
+            or (grpc and grpc.client.waiting and grpc.should_pause)
+        ):
+            self._continue_next_turn()
+        if grpc is not None and grpc.calls:
+            # Defer the flush, because many running RPCs will probably complete in this iteration. Clients
+            # send a PING with almost every batch of requests, and sending its acknowledgement together with
+            # the responses saves a system call.
+            if engine.has_output or grpc.batching_calls:
+                self.schedule_flush()
+        else:
+            self.flush()
+
+    def _continue_next_turn(self) -> None:
+        """Pause reading until the next event loop iteration, so that other connections are served."""
+        if not self._is_over_budget:
+            self._is_over_budget = True
+            self.transport.pause_reading()
+        self._loop.call_soon(self._continue)
+
+    def _continue(self) -> None:
+        engine = self._engine
+        if engine is None:
+            return
+        # Limit the pause: the waiting writes may depend on WINDOW_UPDATE frames still in the socket.
+        if (
+            self.grpc is not None
+            and self.grpc.should_pause
+            and self._loop.time() < engine.received_at + PAUSE_S_MAX
+        ):
+            self._loop.call_later(PAUSE_S, self._continue)
+            return
+        if engine.has_more:
+            self.data_received(b"")
+        if not engine.has_more:
+            self._is_over_budget = False
+            self.transport.resume_reading()
+
+    def _detect_protocol(self, data: bytes) -> None:
+        """Start HTTP/2 or hand over to HTTP/1.1, once the received bytes show which it is."""
+        first = self._first_bytes = self._first_bytes + data
+        if self._protocols is ServedProtocols.HTTP or not PREFACE.startswith(first[: len(PREFACE)]):
+            if self._protocols is ServedProtocols.GRPC:
+                self.transport.abort()
+                return
+            successor = self._port.http1(self._port.remove)
+            self._port.replace(self, successor)
+            self.transport.set_protocol(successor)
+            successor.connection_made(self.transport)
+            successor.data_received(first)
+        elif len(first) >= len(PREFACE):
+            self._first_bytes = b""
+            self._start_http2(first)
+
+    def _start_http2(self, first: bytes) -> None:
+        port = self._port
+        self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
+        grpc = self.grpc = GrpcConnection(port, peer_name(self.transport), self.schedule_flush)
+        grpc.transport = self.transport
+        if self._is_secure:
+            grpc.serves_http = self._protocols is ServedProtocols.ALL
+            grpc.certificate_name = self._certificate_name
+        engine = Engine(grpc, port.http2_limits, now=self._loop.time(), memory=port.backpressure.memory)
+        self._engine = grpc.engine = grpc.client.engine = engine
+        if port.request_bytes > port.limits.request_bytes_total_max // 8:
+            grpc.narrow_window()
+        if first:
+            self.data_received(first)
+        else:
+            self.flush()
+
+    def schedule_flush(self) -> None:
+        """Schedule a flush at the end of this loop iteration, batched with other connections."""
+        if not self._is_in_engine and not self.is_flush_scheduled:
+            self.is_flush_scheduled = True
+            self._port.flush_queue.add(self)
+
+    def flush(self) -> None:
+        """Write the engine's output, and close the transport when the engine has ended the connection."""
+        engine, grpc = self._engine, self.grpc
+        if engine is None or grpc is None or self.transport.is_closing():
+            return
+        if grpc.batching_calls:
+            grpc.flush_batches()
+        shared, queue = grpc.shared, self._port.flush_queue
+        bytes_max = (
+            TURN_WRITE_BYTES_MAX if shared.socket_bytes < shared.short_bytes // 2 else SHORT_WRITE_BYTES
+        )
+        if self.is_in_backlog or queue.written_bytes >= TURN_WRITE_BYTES_MAX:
+            bytes_max = 0
+        queued_before = engine.queued_bytes
+        # `on_writable` callbacks may queue more data, which is written in a later iteration.
+        self._is_in_engine = True
+        data = engine.data_to_send(bytes_max)
+        self._is_in_engine = False
+        if data:
+            if queued_before:
+                queue.written_bytes += len(data)
+            self.transport.write(data)
+        if shared.waiting_clients:
+            shared.wake()
+        has_output = queued_before > 0 and engine.has_output
+        if engine.closed or (engine.is_draining and engine.drained and not has_output):
+            self._close(engine, grpc)
+            return
+        if has_output and not self.is_in_backlog:
+            self.is_in_backlog = True
+            queue.add_to_backlog(self)
+        if grpc.batching_calls:
+            self.schedule_flush()
+
+    def _close(self, engine: Engine, grpc: GrpcConnection) -> None:
+        self._closed_at = self._loop.time()
+        self.transport.close()
+        fault = engine.fault
+        if fault is not None and fault.code == ErrorCode.ENHANCE_YOUR_CALM:
+            reason = Reason.UNREAD_CONNECTION if engine.is_stalled else Reason.FLOOD
+            self._port.report.ended(reason, grpc.client.address, grpc.client.user, fault.reason)
+
+    def close_unread(self) -> None:
+        """Close this connection because the total size of unread responses is over the limit."""
+        engine, grpc = self._engine, self.grpc
+        assert engine is not None and grpc is not None, "a connection without responses"  # noqa: PT018
+        detail = "too many unread response bytes"
+        self._port.report.ended(Reason.UNREAD_CONNECTION, grpc.client.address, grpc.client.user, detail)
+        engine.close(ErrorCode.ENHANCE_YOUR_CALM, detail)
+        self.schedule_flush()
+
+    def pause_writing(self) -> None:
+        """Pause the engine's output: the transport's buffer is full."""
+        if self._engine is not None:
+            self._engine.pause_writing()
+            self._set_socket_bytes(self.transport.get_write_buffer_size())
+
+    def resume_writing(self) -> None:
+        """Resume the engine's output."""
+        if self._engine is not None:
+            self._set_socket_bytes(0)
+            self._engine.resume_writing()
+            self.flush()
+
+    def _set_socket_bytes(self, size: int) -> None:
+        self._port.backpressure.socket_bytes += size - self._socket_bytes
+        self._socket_bytes = size
+
+    def eof_received(self) -> bool:
+        """Close the transport. gRPC clients half-close their socket only when they disconnect."""
+        return False
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """End all calls of the connection and remove it from the port."""
+        self._port.remove(self)
+        if self._engine is not None and self.grpc is not None:
+            self._is_in_engine = True
+            self._engine.connection_lost()
+            self._set_socket_bytes(0)
+            self.grpc.client.drop_ended_calls()
+            self.grpc.shared.wake()
+            self.grpc.batching_calls.clear()
+            self._engine = self.grpc = None  # break reference cycles to free the buffers now
+
+    @property
+    def idle_since(self) -> float | None:
+        """The event loop time of the last received data, or None while an RPC is running."""
+        engine = self._engine
+        if engine is None:
+            return self._opened_at
+        return None if engine.open_streams else engine.received_at
+
+    def tick(self, now: float) -> None:
+        """Enforce the engine's timeouts and the timeouts for protocol detection and closing."""
+        if self._closed_at is not None:
+            if now >= self._closed_at + self._port.limits.closing_seconds:
+                self.transport.abort()
+        elif self._engine is not None and self.grpc is not None:
+            client = self.grpc.client
+            self._is_in_engine = True
+            unread = self._engine.tick(now, self._port.unread_seconds)
+            self.grpc.restore_window()
+            self._is_in_engine = False
+            if unread:
+                self._port.report.ended(Reason.UNREAD_STREAM, client.address, client.user, count=unread)
+            self.flush()
+        elif now >= self._opened_at + self._port.http2_limits.preface_seconds:
+            self.transport.abort()
+
+    def shutdown(self) -> None:
+        """Refuse new RPCs, end bidirectional streams, and close once the remaining RPCs have finished."""
+        if self._engine is None or self.grpc is None:
+            self.transport.abort()
+            return
+        self._engine.shutdown(self._loop.time())
+        self.grpc.end_streams(to_rpc_error(Stopped()))
+        self.flush()
+
+    def abort(self) -> None:
+        """Close at once."""
+        self.transport.abort()
+
+    @property
+    def open_calls(self) -> int:
+        """Number of running calls."""
+        return 0 if self.grpc is None else len(self.grpc.calls)
+
+    @property
+    def open_streams(self) -> int:
+        """Number of streams without a complete response."""
+        return 0 if self._engine is None else self._engine.open_streams
+
+    @property
+    def queued_bytes(self) -> int:
+        """Bytes of responses that the client has not read."""
+        return 0 if self._engine is None else self._engine.queued_bytes
+
+
+class Flushable(Protocol):
+    """The interface that `FlushQueue` needs from a connection."""
+
+    is_flush_scheduled: bool
+    """Set by the connection when it joins the queue, and cleared by the queue before `flush`."""
+
+    def flush(self) -> None:
+        """Write all pending data."""
+
+
+class FlushQueue:
+    """Batches the flushes of connections that have data to write.
+
+    One Raft processing round completes requests on many connections. Each connection is queued once, however
+    many of its RPCs have completed, and all are flushed together at the end of that round or in the next
+    event loop iteration. Connections with more queued data than fits in one write go into the *backlog*,
+    which is served round-robin.
+
+    Attributes:
+        written_bytes: bytes from the engines' queues that connections have written in the current round.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._connections: list[Flushable] = []
+        self._backlog: deque[Connection] = deque()
+        self._is_backlog_scheduled = False
+        self.written_bytes = 0
+
+    def add(self, connection: Flushable) -> None:
+        """Schedule a flush for a connection, which must not already be queued."""
+        if not self._connections:
+            self._loop.call_soon(self.flush)
+        self._connections.append(connection)
+
+    def add_to_backlog(self, connection: Connection) -> None:
+        """Append a connection to the round-robin backlog. It must not already be in the backlog."""
+        self._backlog.append(connection)
+        self._schedule_backlog()
+
+    def flush(self) -> None:
+        """Flush all queued connections. Connections added meanwhile wait for the next loop iteration."""
+        connections, self._connections = self._connections, []
+        self.written_bytes = 0
+        for connection in connections:
+            connection.is_flush_scheduled = False
+            try:
+                connection.flush()
+            except Exception as error:  # noqa: BLE001  # must stop neither other connections nor the member
+                self._report(error)
+
+    def _schedule_backlog(self) -> None:
+        if not self._is_backlog_scheduled:
+            self._is_backlog_scheduled = True
+            self._loop.call_soon(self._flush_backlog)
+
+    def _flush_backlog(self) -> None:
+        self._is_backlog_scheduled = False
+        self.written_bytes = 0
+        for _ in range(len(self._backlog)):
+            connection = self._backlog.popleft()
+            connection.is_in_backlog = False
+            try:
+                connection.flush()
+            except Exception as error:  # noqa: BLE001  # as in `flush`
+                self._report(error)
+            if self.written_bytes >= TURN_WRITE_BYTES_MAX:
+                break
+        self.written_bytes = 0
+        if self._backlog:
+            self._schedule_backlog()
+
+    def _report(self, error: Exception) -> None:
+        self._loop.call_exception_handler({"message": "failed to write to a connection", "exception": error})
+
+
+def peer_name(transport: asyncio.BaseTransport) -> str:
+    """Return the address of a connection's client."""
+    name = transport.get_extra_info("peername")
+    if not isinstance(name, tuple) or len(name) < 2:
+        return str(name or "unix")
+    host, port = name[:2]
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,0 +1,280 @@
+"""Client listeners: binds the listen URLs and serves gRPC and HTTP on them.
+
+The limits and TLS contexts are built from the configuration. `member_port` defines the services and endpoints
+that a member serves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.port.connection import Connection, ServedProtocols
+from etcdpy.api.rpc.port.overload_report import OverloadReport
+from etcdpy.api.rpc.port.port import Port, PortLimits
+from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
+from etcdpy.api.rpc.port.timer_wheel import TimerWheel
+from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.memory import memory_bytes
+from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
+from etcdpy.net.http1.server import HttpServer
+from etcdpy.net.http2 import Limits
+from etcdpy.server.descriptors import client_connections_max
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.api.rpc.grpc.router import Router
+    from etcdpy.api.rpc.http.http_router import HttpRouter
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.state.cluster.urls import Url
+
+    Factory = Callable[[], asyncio.Protocol]
+
+# gRPC accepts messages this much over --max-request-bytes, so that the member can reject them with etcd's
+# error.
+GRPC_OVERHEAD_BYTES = 512 * 1024
+# The listen backlog: Linux's default limit, which Go also uses. If it overflows, a client waits a second or
+# more before each retry.
+BACKLOG = 4096
+# Initial stream window, as in etcd: the bytes that a client may send before its request is admitted.
+FIRST_WINDOW_BYTES = 65_535
+# Connection receive window: the bytes that can still arrive after backpressure is applied to its streams.
+CONNECTION_WINDOW_BYTES = 4 * 1024 * 1024
+# The minimum memory budget for requests, and separately for responses, even on small machines.
+HELD_BYTES_MIN = 64 * 1024 * 1024
+# The `--metrics` value that enables RPC latency histograms.
+EXTENSIVE = "extensive"
+# The `--log-level` value that enables the pprof endpoints.
+DEBUG = "debug"
+TICK_S = 1.0
+# The default of --warning-unary-request-duration.
+UNARY_WARNING_S = 0.3
+STOP_GRACE_S = 1.0
+
+
+class Listeners:
+    """The client listeners of one server.
+
+    Call `bind` early, so that an unavailable address is reported first, and `start` when the server is ready.
+
+    Args:
+        site: the HTTP endpoints of the client port.
+        metrics_site: the HTTP endpoints of `--listen-metrics-urls`.
+
+    Attributes:
+        urls: the client URLs, with the ports that were actually bound.
+        http_urls: the URLs of `--listen-client-http-urls`, which serve only HTTP.
+        metrics_urls: the URLs of `--listen-metrics-urls`, served after `start_metrics`.
+        port: the registry and shared state of all client connections.
+        http: the HTTP/1.1 server, which also handles HTTP requests over HTTP/2.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        log: Logger,
+        router: Router,
+        site: HttpRouter,
+        metrics_site: HttpRouter,
+        limits: PortLimits,
+    ) -> None:
+        self._config = config
+        self._log = log
+        self._loop = asyncio.get_running_loop()
+        self._deadlines = TimerWheel(self._loop)
+        self._router = router
+        if config.metrics == EXTENSIVE:
+            router.clock = time.perf_counter
+        self.http, self._metrics_http = (HttpServer(one.handle, self._report) for one in (site, metrics_site))
+        report = OverloadReport(router.backpressure, log, self._loop.time)
+        self.port, self._metrics_port = (
+            Port(router, self._deadlines, http2_limits(config), limits, http, self._loop, report)
+            for http in (self.http, self._metrics_http)
+        )
+        self._metrics_servers: list[asyncio.Server] = []
+        self._servers: list[asyncio.Server] = []
+        self._paths: list[str] = []
+        self._timers: list[asyncio.TimerHandle] = []
+        self.urls: list[str] = []
+        self.http_urls: list[str] = []
+        self.metrics_urls: list[str] = []
+
+    def _report(self, error: Exception) -> None:
+        """Log that the handler of an HTTP request has failed."""
+        self._log.error("failed to answer an HTTP request", error=repr(error))
+
+    async def bind(self) -> None:
+        """Bind all addresses without accepting connections yet.
+
+        Raises:
+            OSError: an address cannot be bound, or the files for TLS cannot be used.
+        """
+        config = self._config
+        protocols = ServedProtocols.GRPC if config.listen_client_http_urls else ServedProtocols.ALL
+        self.urls = await self._bind_all(config.listen_client_urls, protocols, self.port)
+        self.http_urls = await self._bind_all(config.listen_client_http_urls, ServedProtocols.HTTP, self.port)
+        servers, self._servers = self._servers, []
+        self.metrics_urls = await self._bind_all(
+            config.listen_metrics_urls, ServedProtocols.HTTP, self._metrics_port
+        )
+        self._metrics_servers, self._servers = self._servers, servers
+
+    async def _bind_all(self, urls: Iterable[Url], protocols: ServedProtocols, port: Port) -> list[str]:
+        def plain() -> asyncio.Protocol:
+            return Connection(port, protocols)
+
+        secure = self._tls_factory(protocols, port) if any(url.is_secure for url in urls) else plain
+
+        def either() -> asyncio.Protocol:
+            return UndecidedConnection(port, plain, secure)
+
+        # Addresses with port 0 are never shared: each gets a free port of its own.
+        shared = Counter(url.address for url in urls if url.is_unix or url.port)
+        bound: list[str] = []
+        served: set[str] = set()
+        for url in urls:
+            if not url.is_secure:
+                self._warn_without_tls(url)
+            if url.address in served:
+                bound.append(str(url))
+            elif shared[url.address] > 1:
+                served.add(url.address)
+                bound.append(await self._bind(url, either))
+            else:
+                bound.append(await self._bind(url, secure if url.is_secure else plain))
+        return bound
+
+    def _warn_without_tls(self, url: Url) -> None:
+        """Log that the TLS settings do not apply to a URL without TLS."""
+        start = "scheme is http or unix while"
+        if self._config.cert_file:
+            message = f"{start} key and cert files are present; ignoring key and cert files"
+            self._log.warn(message, client_url=str(url))
+        if self._config.client_cert_auth:
+            message = f"{start} --client-cert-auth is enabled; ignoring client cert auth for this URL"
+            self._log.warn(message, client_url=str(url))
+
+    async def _bind(self, url: Url, factory: Factory) -> str:
+        if url.is_unix:
+            _remove(url.address)  # a socket file that a killed process has left behind
+            server = await self._loop.create_unix_server(
+                factory, url.address, start_serving=False, backlog=BACKLOG
+            )
+            self._paths.append(url.address)
+            self._servers.append(server)
+            return str(url)
+        server = await bind_url(factory, url, self._config, backlog=BACKLOG)
+        self._servers.append(server)
+        return f"{url.scheme}://{_host_port(url.host, server.sockets[0])}"
+
+    def _tls_factory(self, protocols: ServedProtocols, port: Port) -> Factory:
+        # Imported here, because `cryptography` is slow to import and most test members need no TLS.
+        from etcdpy.api.rpc.port.tls import ServerTls
+        from etcdpy.api.rpc.port.tls_transport import TlsListener
+
+        tls = ServerTls(self._config, self._log, protocols)
+        return TlsListener(port, protocols, tls, self._log).new_transport
+
+    async def start_metrics(self) -> None:
+        """Start serving health and metrics, which must work even if the member never becomes ready."""
+        await start_listeners(self._metrics_servers)
+        self.every(TICK_S, self._tick)
+
+    def _tick(self) -> None:
+        now = self._loop.time()
+        self.port.tick(now)
+        self._metrics_port.tick(now)
+        self.port.report_slowed_clients()
+
+    def _enable_slow_call_warnings(self) -> None:
+        """Log slow RPCs if `--warning-unary-request-duration` is set explicitly.
+
+        This is off by default, because it requires timing every RPC.
+        """
+        threshold_s = self._config.warning_unary_request_duration_s
+        if threshold_s == UNARY_WARNING_S and not self._config.is_set("warning-unary-request-duration"):
+            return
+
+        def warn(path: str, seconds: float) -> None:
+            fields = {"time spent": duration_text(seconds), "response type": path}
+            self._log.warn("request stats", **fields)
+
+        # Avoid the event loop's clock, which may not advance while a large response is being built.
+        self._router.clock = time.perf_counter
+        self._router.metrics.set_slow_call_warning(threshold_s, warn)
+
+    async def start(self) -> None:
+        """Start accepting client connections."""
+        self._enable_slow_call_warnings()
+        await start_listeners(self._servers)
+        if not self._timers:
+            await self.start_metrics()
+        self.every(self._config.election_timeout_ms / 1000, self._router.leader_requirement.check)
+
+    def every(self, interval_s: float, action: Callable[[], None]) -> None:
+        """Call `action` every `interval_s` seconds, until `stop`."""
+        index = len(self._timers)
+
+        def run() -> None:
+            # Reschedule first, so that an exception in `action` does not stop the timer.
+            self._timers[index] = self._loop.call_later(interval_s, run)
+            action()
+
+        self._timers.append(self._loop.call_later(interval_s, run))
+
+    async def stop(self) -> None:
+        """Refuse new RPCs, give running ones `STOP_GRACE_S` to finish, then abort the rest."""
+        servers = [*self._servers, *self._metrics_servers]
+        await close_listeners(servers)
+        await asyncio.gather(
+            self.port.close(STOP_GRACE_S),
+            self._metrics_port.close(STOP_GRACE_S),
+        )
+        for timer in self._timers:
+            timer.cancel()
+        self._deadlines.close()
+        for server in servers:
+            await server.wait_closed()
+        for path in self._paths:
+            _remove(path)
+
+
+def _remove(path: str) -> None:
+    """Remove the file of a unix socket."""
+    Path(path).unlink(missing_ok=True)
+
+
+def _host_port(host: str, bound: socket.socket) -> str:
+    """Return `host:port` with the configured host and the port that was actually bound."""
+    return f"[{host}]:{bound.getsockname()[1]}" if ":" in host else f"{host}:{bound.getsockname()[1]}"
+
+
+def http2_limits(config: Config) -> Limits:
+    """Return the limits of HTTP/2 connections."""
+    return Limits(
+        streams_max=min(config.max_concurrent_streams, Limits().streams_max),
+        connection_window_bytes=CONNECTION_WINDOW_BYTES,
+        first_window_bytes=FIRST_WINDOW_BYTES,
+        writable_bytes=WRITABLE_BYTES,
+        ping_interval_seconds=config.grpc_keepalive_min_time_s,
+        keepalive_seconds=config.grpc_keepalive_interval_s,
+        keepalive_timeout_seconds=config.grpc_keepalive_timeout_s,
+    )
+
+
+def port_limits(config: Config) -> PortLimits:
+    """Return the limits of the port."""
+    memory = memory_bytes()
+    return PortLimits(
+        connections_max=client_connections_max(),
+        receive_bytes_max=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
+        request_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
+        response_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
+    )

@@ -1,0 +1,103 @@
+"""Assembles the client port of a member: its gRPC services, its HTTP endpoints and their listeners."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.http.access import HttpAccess
+from etcdpy.api.rpc.http.debug import log_level_route, pprof_routes, vars_route
+from etcdpy.api.rpc.http.gateway import Gateway
+from etcdpy.api.rpc.http.health import HealthEndpoints
+from etcdpy.api.rpc.http.http_router import HttpRouter
+from etcdpy.api.rpc.http.metrics import MetricsEndpoint
+from etcdpy.api.rpc.http.version import version_route
+from etcdpy.api.rpc.port.listeners import DEBUG, EXTENSIVE, Listeners, port_limits
+from etcdpy.api.rpc.services import Health, make_router
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.grpc.router import Method, Router
+    from etcdpy.api.rpc.http.metrics import Source
+    from etcdpy.api.rpc.port.port import PortLimits
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.foundation.metrics import Family
+    from etcdpy.net.http1.messages import Handler
+    from etcdpy.operations.tracing.tracing import Tracing
+
+
+def _no_families() -> Iterable[Family]:
+    """Return no metrics. This is the default for `StatusSources.families`."""
+    return ()
+
+
+def _no_status() -> Mapping[str, object]:
+    """Return an empty status. This is the default for `StatusSources.raft_status`."""
+    return {}
+
+
+@dataclass(frozen=True, slots=True)
+class StatusSources:
+    """Callbacks through which the HTTP endpoints get data from the rest of the server."""
+
+    families: Callable[[], Iterable[Family]] = _no_families
+    """Returns the metrics for `/metrics`."""
+    raft_status: Callable[[], Mapping[str, object]] = _no_status
+    """Returns the `raft.status` value for `/debug/vars`."""
+
+
+def member_listeners(
+    config: Config,
+    member: MemberView,
+    log: Logger,
+    limits: PortLimits | None = None,
+    sources: StatusSources | None = None,
+    routes: Mapping[str, Handler] | None = None,
+    tracing: Tracing | None = None,
+    methods: Iterable[Method] = (),
+) -> Listeners:
+    """Return the client listeners of a member.
+
+    Args:
+        routes: additional HTTP endpoints for the client port.
+        methods: additional gRPC methods.
+    """
+    router = make_router(
+        member,
+        Health(),
+        stops_on_defragment=config.features["StopGRPCServiceOnDefrag"],
+        tracing=tracing,
+        further=methods,
+    )
+    limits = limits or port_limits(config)
+    gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
+    probes, rest = _routes(
+        config, member, router, log, sources or StatusSources(), lambda: listeners.port.families()
+    )
+    site = HttpRouter(probes | rest | dict(routes or {}), gateway, HttpAccess(config, member))
+    listeners = Listeners(config, log, router, site, HttpRouter(probes), limits)
+    return listeners
+
+
+def _routes(
+    config: Config,
+    member: MemberView,
+    router: Router,
+    log: Logger,
+    sources: StatusSources,
+    port_families: Source,
+) -> tuple[dict[str, Handler], dict[str, Handler]]:
+    """Return two route tables: the health and metrics routes, and the routes for the client port only."""
+    is_extensive = config.metrics == EXTENSIVE
+    health = HealthEndpoints(member)
+    calls = partial(router.metrics.families, extensive=is_extensive)
+    metrics = MetricsEndpoint((sources.families, port_families, calls, health.families))
+    probes = dict([("/metrics", metrics.handle), *health.routes()])
+    rest = dict([version_route(member), vars_route(sources.raft_status)])
+    if config.enable_pprof or config.log_level == DEBUG:
+        rest |= dict([*pprof_routes(), log_level_route(log)])
+    return probes, rest

@@ -1,0 +1,111 @@
+"""Reports throttled, refused and disconnected clients in the log, in metrics and to `etcdpyctl doctor`.
+
+Metrics have no per-client labels, and log lines are rate-limited.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from enum import Enum
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.backpressure import Need
+from etcdpy.foundation.metrics import Family, labels
+from etcdpy.proto.overload_pb2 import SlowedClient
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.config.logs.logger import Logger
+
+LOG_INTERVAL_S: Final = 10.0
+# Maximum number of throttled clients reported by name. Those with the most waiting RPCs are chosen.
+NAMED_CLIENTS_MAX: Final = 3
+
+
+class Reason(Enum):
+    """Why the server ended an RPC or connection. Values are log messages; names are metric labels."""
+
+    UNREAD_STREAM = "reset an unread stream under memory pressure"
+    UNREAD_CONNECTION = "closed the connection of a client that does not read its responses"
+    SLOW_REQUEST = "aborted a slowly arriving request under memory pressure"
+    TOO_MANY_REQUESTS = "refused a request because too many are pending"
+    FLOOD = "closed the connection of a client that exceeded an HTTP/2 limit"
+    TOO_MANY_CONNECTIONS = "refused a connection because there are too many"
+    IDLE_CONNECTION = "closed an idle connection to make room for a new one"
+
+
+class OverloadReport:
+    """Reports one server's overload. A client is *slowed* if it has waiting RPCs on two ticks in a row."""
+
+    def __init__(self, shared: Backpressure, log: Logger, clock: Callable[[], float]) -> None:
+        self._shared = shared
+        self._log = log
+        self._clock = clock
+        self._ended = dict.fromkeys(Reason, 0)
+        self._logged_at: dict[Reason | None, float] = {}
+        self._were_waiting: set[Client] = set()
+        self._slowed_count = 0
+
+    def ended(self, reason: Reason, address: str, user: str = "", detail: str = "", count: int = 1) -> None:
+        """Count and log that the server has ended a client's RPCs or connection."""
+        self._ended[reason] += count
+        if self._is_due(reason):
+            fields = {"remote-addr": address, "user": user, "detail": detail}
+            known = {name: text for name, text in fields.items() if text}
+            self._log.warn(reason.value, **known, total=self._ended[reason])
+
+    def tick(self, queued: Mapping[Client, Sequence[Call]]) -> None:
+        """Update and log the list of slowed clients. Called about once per second.
+
+        Args:
+            queued: RPCs by client that wait in other queues (scheduler or logins), not for backpressure.
+        """
+        waiting = {client: list(calls) for client, calls in queued.items()}
+        for need, clients in self._shared.waiting.items():
+            for client in clients.keys() - queued.keys():
+                waiting.setdefault(client, []).extend(waiter.call for waiter in client.waiting[need])
+        slowed = sorted(waiting.keys() & self._were_waiting, key=lambda client: -len(waiting[client]))
+        self._were_waiting = set(waiting)
+        self._slowed_count = len(slowed)
+        named = self._shared.slowed = [
+            _describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]
+        ]
+        if named and self._is_due(None):
+            for one in named:
+                fields = {"remote-addr": one.address, "user": one.user, "waiting-calls": dict(one.calls)}
+                sizes = {"response-bytes": one.response_bytes, "slowed-clients": self._slowed_count}
+                self._log.warn("slowing down a client", **fields, **sizes)
+
+    def _is_due(self, topic: Reason | None) -> bool:
+        now = self._clock()
+        if now < self._logged_at.get(topic, -inf) + LOG_INTERVAL_S:
+            return False
+        self._logged_at[topic] = now
+        return True
+
+    def families(self) -> Iterator[Family]:
+        """Yield the metrics."""
+        shared = self._shared
+        text = "Clients whose requests have been delayed by backpressure for more than a second."
+        yield Family.single("etcdpy_clients_slowed", "gauge", text, self._slowed_count)
+        text = "Requests currently delayed by backpressure, by the resource they need."
+        waiting = Family("etcdpy_client_waiting_calls", "gauge", text)
+        waits = Family("etcdpy_client_waits_total", "counter", "Total number of request delays, by resource.")
+        for need in Need:
+            waiting.add(shared.waiting_calls(need), labels(need=need.value))
+            waits.add(shared.waits[need], labels(need=need.value))
+        text = "Client requests and connections that were refused or aborted because of a limit."
+        ended = Family("etcdpy_client_ended_total", "counter", text)
+        for reason, count in self._ended.items():
+            ended.add(count, labels(reason=reason.name.lower()))
+        yield from (waiting, waits, ended)
+
+
+def _describe(client: Client, calls: list[Call]) -> SlowedClient:
+    user = client.user.encode("utf-8", "replace").decode()  # user names may contain lone surrogates
+    methods = Counter(call.path.rpartition("/")[2] for call in calls)
+    return SlowedClient(user=user, address=client.address, calls=methods, response_bytes=client.held_bytes)

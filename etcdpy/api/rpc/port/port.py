@@ -1,0 +1,305 @@
+"""The state shared by all connections of a client port: the connection registry and the limits.
+
+A connection is registered as soon as it is accepted, before its TLS handshake or its first byte. The
+connection limit therefore also covers clients that never send anything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from heapq import nsmallest
+from math import inf
+from typing import TYPE_CHECKING, Final, Protocol
+
+from etcdpy.api.rpc.grpc.backpressure import REQUEST_TOO_SLOW, STALL_S
+from etcdpy.api.rpc.port.connection import Connection, FlushQueue, peer_name
+from etcdpy.api.rpc.port.overload_report import OverloadReport, Reason
+from etcdpy.config.logs.logger import Logger
+from etcdpy.foundation.metrics import Family
+from etcdpy.net.http1.connection import ServerConnection
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.api.rpc.grpc.backpressure import Client
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.request_headers import Routes
+    from etcdpy.api.rpc.grpc.router import Router
+    from etcdpy.api.rpc.port.timer_wheel import TimerWheel
+    from etcdpy.net.http1.server import HttpServer
+    from etcdpy.net.http2 import Limits
+
+
+# Maximum idle connections closed at once when the connection limit is reached. Their file descriptors are
+# released with a delay.
+IDLE_CLOSED_MAX: Final = 50
+REQUEST_BYTES_MIN: Final = 128 * 1024
+# Connections with less unread data than this are not closed under memory pressure; it would free too little.
+CLOSED_BYTES_MIN: Final = 256 * 1024
+# Stall timeout for clients that read nothing while response memory is over its limit.
+FULL_STALL_S: Final = 2.0
+# A client with this many queued scheduler steps or pending logins counts as slowed down.
+QUEUED_CALLS_MIN: Final = 32
+_LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
+
+
+class PortConnection(Protocol):
+    """A connection in any state: undecided, in the TLS handshake, HTTP/1.1 or HTTP/2."""
+
+    @property
+    def idle_since(self) -> float | None:
+        """The event loop time at which the connection became idle, or None during a request."""
+
+    def tick(self, now: float) -> None:
+        """Check timeouts. Called about once a second."""
+
+    def shutdown(self) -> None:
+        """Accept no new requests, and close when the running ones have ended."""
+
+    def abort(self) -> None:
+        """Close at once."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PortLimits:
+    """Port-wide limits. Per-protocol limits are in `http2.Limits` and `http1.limits.HttpLimits`."""
+
+    connections_max: int
+    """Maximum number of connections. At the limit, a new one evicts an idle one or is closed.
+
+    etcd is limited only by its available file descriptors.
+    """
+    idle_seconds_min: float = 1.0
+    """How long a connection must be idle before it can be evicted for a new one."""
+    receive_bytes_max: int
+    """Maximum size of a received gRPC message."""
+    request_bytes_total_max: int = 1024 * 1024 * 1024
+    """Memory budget for all unfinished requests, whether partly received or waiting for a quorum.
+
+    Flow control holds back large requests long before the budget is reached. Above the budget, each
+    connection may still use an equal share of it.
+    """
+    response_bytes_total_max: int = 2 * 1024 * 1024 * 1024
+    """Memory budget for all unread responses. `rpc.grpc.backpressure` divides it among clients."""
+    handshake_seconds: float = 10.0
+    """TLS handshake timeout. An unfinished handshake occupies a connection slot and OpenSSL buffers."""
+    closing_seconds: float = 5.0
+    """Timeout for writing the final bytes, usually a GOAWAY, when a connection is closing."""
+    http_requests_max: int = 100
+    """Maximum concurrent non-gRPC requests per HTTP/2 connection. Each costs a task; more are refused."""
+
+
+class Port:
+    """The registry of a port's connections, and the state and limits that they share.
+
+    Attributes:
+        connections: all registered connections.
+        flush_queue: connections with data to write.
+        refused: the number of connections rejected because the port was full or closing.
+        report: reports slowed and disconnected clients to the operator.
+    """
+
+    def __init__(
+        self,
+        router: Router,
+        deadlines: TimerWheel,
+        http2_limits: Limits,
+        limits: PortLimits,
+        http1: HttpServer,
+        loop: asyncio.AbstractEventLoop,
+        report: OverloadReport | None = None,
+    ) -> None:
+        self.backpressure = router.backpressure
+        self.backpressure.set_limits(limits.request_bytes_total_max, limits.response_bytes_total_max)
+        self.report = report or OverloadReport(self.backpressure, Logger.silent(), loop.time)
+        self.router = router
+        self.work = router.work
+        self.deadlines = deadlines
+        self.http2_limits = http2_limits
+        self.limits = limits
+        self.http1 = http1
+        self.routes: Routes = {}
+        self.loop = loop
+        self.flush_queue = FlushQueue(loop)
+        self.connections: set[PortConnection] = set()
+        self.refused = 0
+        self._narrowed_at = -inf
+        self._is_closing = False
+        self._empty = asyncio.Event()
+
+    @property
+    def request_bytes(self) -> int:
+        """Bytes of all unfinished requests."""
+        return self.backpressure.request_bytes
+
+    @property
+    def response_bytes(self) -> int:
+        """Memory of all responses that clients have not read."""
+        return self.backpressure.memory.used
+
+    def add(self, connection: PortConnection, transport: asyncio.BaseTransport) -> bool:
+        """Register a new connection. Return False if the caller must close it instead.
+
+        On a full port, idle connections are evicted, so that they block neither health probes nor active
+        clients.
+        """
+        is_full = len(self.connections) >= self.limits.connections_max
+        if self._is_closing or (is_full and not self._close_idle()):
+            self.refused += 1
+            if not self._is_closing:
+                self.report.ended(Reason.TOO_MANY_CONNECTIONS, peer_name(transport))
+            return False
+        self.connections.add(connection)
+        return True
+
+    def _close_idle(self) -> bool:
+        """Close some of the connections that have been idle longest; return whether there were any."""
+        latest = self.loop.time() - self.limits.idle_seconds_min
+        # The index breaks ties, because connections cannot be compared.
+        idle = [(one.idle_since or latest, number, one) for number, one in enumerate(self.connections)]
+        idle = [entry for entry in idle if entry[0] < latest]
+        # Close several at once, because each search scans all connections.
+        for _, _, connection in nsmallest(min(len(self.connections) // 100 + 1, IDLE_CLOSED_MAX), idle):
+            self.connections.discard(connection)
+            self.report.ended(Reason.IDLE_CONNECTION, _address_of(connection))
+            connection.abort()
+        return bool(idle)
+
+    def remove(self, connection: PortConnection) -> None:
+        """Remove a closed connection."""
+        self.connections.discard(connection)
+        if self._is_closing and not self.connections:
+            self._empty.set()
+
+    def replace(self, connection: PortConnection, successor: PortConnection) -> None:
+        """Register the object that takes over a connection, for example after the TLS handshake."""
+        self.connections.remove(connection)
+        self.connections.add(successor)
+
+    def accepts_requests(self, size: int) -> bool:
+        """Return whether one connection may hold `size` bytes of unfinished requests.
+
+        It may if the port's total is within budget, or if `size` is at most an equal share of the budget or
+        two initial stream windows.
+        """
+        limit = self.limits.request_bytes_total_max
+        return (
+            self.request_bytes <= limit
+            or size <= REQUEST_BYTES_MIN
+            or size * max(1, len(self.connections)) <= limit
+        )
+
+    def narrow_windows(self) -> None:
+        """Shrink all connections' stream windows, so that clients can send only the start of requests."""
+        now = self.loop.time()
+        if now >= self._narrowed_at + 1:  # rate-limited: every new connection may trigger this
+            self._narrowed_at = now
+            for connection in self.connections:
+                if isinstance(connection, Connection) and connection.grpc is not None:
+                    connection.grpc.narrow_window()
+
+    @property
+    def unread_seconds(self) -> float:
+        """The current timeout for unread responses under memory pressure, or infinity otherwise."""
+        if self.response_bytes > self.limits.response_bytes_total_max:
+            return FULL_STALL_S
+        return STALL_S if self.backpressure.is_short else inf
+
+    def report_refusal(self, client: Client, message: str) -> None:
+        """Report that an RPC was refused because too many requests are pending."""
+        self.report.ended(Reason.TOO_MANY_REQUESTS, client.address, client.user, message)
+
+    def enforce_response_limit(self) -> None:
+        """Close the connections with the most unread data while response memory is far over its budget.
+
+        This is the last resort for responses that cannot be delayed, such as those of committed writes. The
+        clients may not have had time to read them, but otherwise the member would run out of memory.
+        """
+        while self.response_bytes > self.limits.response_bytes_total_max * 5 // 2:
+            connections = [one for one in self.connections if isinstance(one, Connection)]
+            largest = max(connections, key=lambda one: one.queued_bytes, default=None)
+            if largest is None or largest.queued_bytes < CLOSED_BYTES_MIN:
+                return
+            largest.close_unread()
+
+    def tick(self, now: float) -> None:
+        """Check the timeouts of all connections and of waiting calls. Called about once a second."""
+        shared = self.backpressure
+        for connection in list(self.connections):
+            connection.tick(now)
+        self.enforce_response_limit()
+        self._close_unread_http(now)
+        for call in shared.overdue_requests(now):
+            self.report.ended(Reason.SLOW_REQUEST, call.peer, call.client.user)
+            call.abort(REQUEST_TOO_SLOW)
+        shared.tick()
+
+    def report_slowed_clients(self) -> None:
+        """Pass the clients with long queues to the overload report. Called about once per second."""
+        queued: dict[Client, list[Call]] = {}
+        for connection in self.connections:
+            grpc = connection.grpc if isinstance(connection, Connection) else None
+            if grpc is not None and len(grpc.calls) >= QUEUED_CALLS_MIN:
+                has_steps = grpc.client.waiting_steps >= QUEUED_CALLS_MIN
+                calls: list[Call] = [one for one in grpc.calls.values() if has_steps or one.path == _LOGIN]
+                if len(calls) >= QUEUED_CALLS_MIN:
+                    queued[grpc.client] = calls
+        self.report.tick(queued)
+
+    def _close_unread_http(self, now: float) -> None:
+        """Under memory pressure, close HTTP/1.1 connections whose clients have stopped reading."""
+        connections = [one for one in self.connections if isinstance(one, ServerConnection)]
+        unsent = sum(one.unsent_bytes for one in connections)
+        if self.response_bytes + unsent >= self.backpressure.short_bytes:
+            for connection in connections:
+                if connection.is_stuck(now, STALL_S):
+                    self.report.ended(Reason.UNREAD_CONNECTION, peer_name(connection.transport))
+                    connection.abort()
+
+    def families(self) -> Iterator[Family]:
+        """Yield the port's metrics: client connections and memory use, each with its limit."""
+        limits = self.limits
+        for name, what, used, limit in (
+            ("connections", "Open client connections", len(self.connections), limits.connections_max),
+            (
+                "request_bytes",
+                "Bytes of unanswered requests",
+                self.request_bytes,
+                limits.request_bytes_total_max,
+            ),
+            (
+                "response_bytes",
+                "Bytes of responses that clients have not read yet",
+                self.response_bytes,
+                limits.response_bytes_total_max,
+            ),
+        ):
+            yield Family.single(f"etcdpy_client_{name}", "gauge", f"{what}.", used)
+            yield Family.single(f"etcdpy_client_{name}_limit", "gauge", f"{what}: the limit.", limit)
+        text = "Client connections that were refused because of the connection limit."
+        yield Family.single("etcdpy_client_connections_refused_total", "counter", text, self.refused)
+        yield from self.report.families()
+
+    async def close(self, grace_s: float) -> None:
+        """Refuse new connections, let running requests finish for `grace_s`, then abort the rest."""
+        self._is_closing = True
+        for connection in list(self.connections):
+            connection.shutdown()
+        await self._wait_until_empty(grace_s)
+        for connection in list(self.connections):
+            connection.abort()
+        # The event loop calls `connection_lost` in a later iteration.
+        await self._wait_until_empty(grace_s)
+
+    async def _wait_until_empty(self, seconds: float) -> None:
+        if self.connections:
+            try:
+                await asyncio.wait_for(self._empty.wait(), seconds)
+            except TimeoutError:
+                pass
+
+
+def _address_of(connection: PortConnection) -> str:
+    """Return the client's address, or an empty string during the TLS handshake."""
+    return peer_name(connection.transport) if isinstance(connection, Connection | ServerConnection) else ""

@@ -1,0 +1,73 @@
+"""Detects TLS from the first byte of a connection, for addresses with both http:// and https:// URLs.
+
+etcd allows `http://` and `https://` listen URLs to share a port, and clients rely on that. Addresses with
+only one scheme skip the detection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.port.port import Port
+
+# The type of a TLS record with a handshake message. No HTTP request begins with this control character.
+TLS_HANDSHAKE = 0x16
+
+
+class UndecidedConnection(asyncio.Protocol):
+    """A connection that has not sent data yet. Its first byte selects the TLS or plaintext protocol."""
+
+    def __init__(
+        self, port: Port, plain: Callable[[], asyncio.Protocol], secure: Callable[[], asyncio.Protocol]
+    ) -> None:
+        self._port = port
+        self._plain = plain
+        self._secure = secure
+        self._transport: Any = None
+        self._opened_at = port.loop.time()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Register with the port, which bounds the number of connections."""
+        self._transport = transport
+        if not self._port.add(self, transport):
+            self._transport.abort()
+
+    def data_received(self, data: bytes) -> None:
+        """Create the selected protocol and hand the connection over."""
+        transport = self._transport
+        self._port.remove(self)
+        successor = (self._secure if data[0] == TLS_HANDSHAKE else self._plain)()
+        transport.set_protocol(successor)
+        successor.connection_made(transport)
+        if not transport.is_closing():
+            successor.data_received(data)
+
+    def eof_received(self) -> bool:
+        """Close the transport, because the client disconnected without sending a request."""
+        return False
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """Deregister from the port."""
+        self._port.remove(self)
+
+    @property
+    def idle_since(self) -> float:
+        """The event loop time at which the connection was accepted."""
+        return self._opened_at
+
+    def tick(self, now: float) -> None:
+        """Close the connection if it has sent nothing within the preface timeout."""
+        if now >= self._opened_at + self._port.http2_limits.preface_seconds:
+            self.abort()
+
+    def shutdown(self) -> None:
+        """Close immediately, since no request is running."""
+        self.abort()
+
+    def abort(self) -> None:
+        """Close at once."""
+        self._transport.abort()

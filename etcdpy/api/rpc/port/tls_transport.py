@@ -1,0 +1,413 @@
+"""The client port's TLS layer, which acts as protocol for the socket and as transport for a `Connection`.
+
+The TLS support in asyncio and uvloop hides a connection until its handshake completes, so unfinished
+handshakes could be neither counted nor timed out. The two event loops also behave differently. This layer
+registers a connection with the port as soon as it is accepted. OpenSSL works on two memory buffers, for
+incoming and outgoing data. A `Connection` is created after the handshake.
+
+A handshake takes one or two milliseconds, and thousands may start at once. New handshakes therefore wait in a
+`CallerQueue`, where clients that disconnect cost nothing. Once the server has answered the ClientHello, the
+rest of the handshake bypasses the queue, so that the work already done is not wasted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.api.rpc.port.connection import TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
+from etcdpy.api.rpc.port.tls import ClientRejected
+from etcdpy.server.caller_queue import CallerQueue
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.api.rpc.port.connection import ServedProtocols
+    from etcdpy.api.rpc.port.port import Port
+    from etcdpy.api.rpc.port.tls import ServerTls
+    from etcdpy.config.logs.logger import Logger
+
+# Rejections logged per second. Anyone can cause them, so they must not fill the log.
+REJECTIONS_LOGGED_PER_S = 10
+# Accepting connections takes priority over handshakes for this long. uvloop accepts one connection per
+# iteration. With a handshake in every iteration, a connection storm would pile up in the kernel's FIFO queue,
+# along with clients that have already given up.
+ACCEPT_S = 0.003
+RECORD_BYTES = 16 * 1024
+# Maximum bytes that encryption adds to a TLS record.
+RECORD_OVERHEAD_BYTES = 2048
+RECORD_HEADER_BYTES = 5
+# Maximum consecutive TLS records without application data, such as key updates. Go has the same limit.
+EMPTY_RECORDS_MAX = 16
+
+
+class TlsListener:
+    """Creates the TLS connections of a listener, and logs rejected clients."""
+
+    def __init__(self, port: Port, protocols: ServedProtocols, tls: ServerTls, log: Logger) -> None:
+        self.port = port
+        self.protocols = protocols
+        self.tls = tls
+        self._log = log
+        self._logged_second = 0
+        self._logged_count = 0
+        self.waiting: CallerQueue[TlsTransport] = CallerQueue(port.loop.time)
+        """Connections whose ClientHello has not been answered."""
+        self._is_scheduled = False
+        self._has_accepted = False
+
+    def new_transport(self) -> TlsTransport:
+        """Return the protocol of a new connection; the factory for `create_server`."""
+        self._has_accepted = True
+        return TlsTransport(self)
+
+    def enqueue(self, transport: TlsTransport) -> None:
+        """Queue a connection for its handshake. `transport.start_handshake` is called later."""
+        peer = transport.get_extra_info("peername")
+        self.waiting.add(transport, peer[0] if isinstance(peer, tuple) else "")
+        if not self._is_scheduled:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        self._is_scheduled = True
+        self.port.loop.call_soon(self._accept_others, None)
+
+    def _accept_others(self, until: float | None) -> None:
+        """Delay the next handshake while connections arrive, for at most `ACCEPT_S`."""
+        loop = self.port.loop
+        until = until or loop.time() + ACCEPT_S
+        if self._has_accepted and loop.time() < until:
+            self._has_accepted = False
+            loop.call_soon(self._accept_others, until)
+        else:
+            self.port.work.run(self._start_next)
+
+    def _start_next(self) -> None:
+        """Start the next queued handshake. Only one such step is in the scheduler at a time."""
+        try:
+            if self.waiting:
+                self.waiting.take().start_handshake()
+        finally:
+            self._is_scheduled = False
+            if self.waiting:
+                self._schedule()
+
+    def reject(self, peer: object, reason: str) -> None:
+        """Log why a client was rejected."""
+        second = int(self.port.loop.time())
+        if second != self._logged_second:
+            self._logged_second, self._logged_count = second, 0
+        self._logged_count += 1
+        if self._logged_count <= REJECTIONS_LOGGED_PER_S:
+            remote = f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else str(peer)
+            self._log.warn("rejected connection on client endpoint", remote_addr=remote, error=reason)
+
+
+class TlsTransport(asyncio.Transport, asyncio.Protocol):
+    """One TLS connection. After the handshake, its `Connection` replaces it in the port's registry."""
+
+    __slots__ = (
+        "_closed_at",
+        "_empty_records",
+        "_encrypted",
+        "_has_answered",
+        "_has_ended",
+        "_incoming",
+        "_is_reading",
+        "_is_waiting",
+        "_listener",
+        "_opened_at",
+        "_outgoing",
+        "_protocol",
+        "_queued_at",
+        "_raw",
+        "_tls",
+    )
+
+    def __init__(self, listener: TlsListener) -> None:
+        super().__init__()
+        self._listener = listener
+        self._raw: asyncio.Transport
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls: ssl.SSLObject  # created by `start_handshake`
+        self._protocol: Any = None  # None during the handshake
+        self._is_reading = True
+        self._encrypted = b""
+        """Data from the socket that was not decrypted yet."""
+        self._is_waiting = False
+        """Whether `_continue` is scheduled. Reading is paused until it runs."""
+        self._empty_records = 0
+        self._has_answered = False
+        self._has_ended = False
+        self._opened_at = self._queued_at = listener.port.loop.time()
+        self._closed_at: float | None = None
+
+    # Protocol methods, called by the socket's transport.
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Register with the port, which limits the number of connections."""
+        self._raw = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
+        if not self._listener.port.add(self, transport):
+            self.abort()
+
+    def data_received(self, data: bytes) -> None:
+        """Decrypt data, or continue the handshake with it."""
+        self._encrypted += data
+        if self._protocol is not None:
+            self._decrypt()
+            if len(data) >= TURN_BYTES_MAX:
+                self._continue_later(self._listener.port.loop.call_soon)
+        elif self._has_answered:
+            self._continue_later(self._listener.port.work.run)
+        else:
+            # Keep reading unless the ClientHello is unusually large, because only a read detects a
+            # disconnect.
+            if len(self._encrypted) > RECORD_BYTES:
+                self._raw.pause_reading()
+            if self not in self._listener.waiting:
+                self._queued_at = self._listener.port.loop.time()
+                self._listener.enqueue(self)
+
+    def start_handshake(self) -> None:
+        """Process the buffered ClientHello. Time spent queued does not count towards the timeout."""
+        if self.is_closing():
+            return
+        self._opened_at += self._listener.port.loop.time() - self._queued_at
+        if not hasattr(self, "_tls"):
+            context = self._listener.tls.context()
+            self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._continue()
+
+    def _decrypt(self) -> None:
+        """Decrypt up to `TURN_FRAMES_MAX` complete records and pass their data to the protocol.
+
+        Records are fed to OpenSSL one at a time, because it processes its whole buffer before returning, and
+        a 27-byte key update costs as much as several requests.
+        """
+        encrypted, position, pieces = self._encrypted, 0, []
+        for _ in range(TURN_FRAMES_MAX):
+            end = _record_end(encrypted, position)
+            if not end or not self._is_reading or self._closed_at is not None:
+                break
+            self._incoming.write(encrypted[position:end])
+            position = end
+            if self._protocol is None:
+                self._continue_handshake()
+            else:
+                piece = self._read_record()
+                if piece:
+                    pieces.append(piece)
+        else:
+            self._continue_later(self._listener.port.loop.call_soon)
+        self._encrypted = encrypted[position:]
+        if pieces:
+            self._protocol.data_received(pieces[0] if len(pieces) == 1 else b"".join(pieces))
+        if self._outgoing.pending:
+            self._send()
+        if self._has_ended and self._closed_at is None:
+            self._protocol.eof_received()
+            self.close()
+
+    def _continue_later(self, schedule: Callable[[Callable[[], None]], object]) -> None:
+        """Pause reading, and use `schedule` to run `_continue` later."""
+        if not self._is_waiting:
+            self._is_waiting = True
+            self._raw.pause_reading()
+            schedule(self._continue)
+
+    def _continue(self) -> None:
+        """Resume reading, and decrypt the data that has already been received."""
+        self._is_waiting = False
+        if self._is_reading:
+            self._raw.resume_reading()
+            self._decrypt()
+
+    def _read_record(self) -> bytes:
+        """Return the plaintext of the record that was just fed to OpenSSL."""
+        try:
+            piece = self._tls.read(RECORD_BYTES)
+            self._has_ended = not piece
+            self._empty_records = 0
+            return piece
+        except ssl.SSLWantReadError:
+            self._empty_records += 1
+            if self._empty_records <= EMPTY_RECORDS_MAX:
+                return b""
+        except ssl.SSLZeroReturnError:
+            self._has_ended = True
+            return b""
+        except ssl.SSLError:
+            pass
+        # Nothing after a damaged record can be decrypted. The data before it is still delivered.
+        self._raw.abort()
+        self._closed_at = self._listener.port.loop.time()
+        return b""
+
+    def _continue_handshake(self) -> None:
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            self._has_answered |= self._outgoing.pending > 0
+            self._send()
+            return
+        except ssl.SSLError as error:
+            self._send()  # send the TLS alert
+            self._reject(str(error))
+            return
+        self._send()
+        try:
+            name = self._listener.tls.client_name(self._tls)
+        except ClientRejected as error:
+            self._reject(str(error))
+            return
+        listener = self._listener
+        connection = Connection(listener.port, listener.protocols, is_secure=True, certificate_name=name)
+        self._listener.port.replace(self, connection)
+        self._protocol = connection
+        connection.start(self)
+
+    def _reject(self, reason: str) -> None:
+        self._listener.reject(self._raw.get_extra_info("peername"), reason)
+        self._closed_at = self._listener.port.loop.time()
+        self._raw.close()
+
+    def _send(self) -> None:
+        if self._outgoing.pending and not self._raw.is_closing():
+            self._raw.write(self._outgoing.read())
+
+    def eof_received(self) -> bool:
+        """Handle the client closing its socket, with or without a close_notify alert."""
+        if self._protocol is not None and self._closed_at is None:
+            self._protocol.eof_received()
+        return False
+
+    def pause_writing(self) -> None:
+        """Notify the protocol that the socket's write buffer is full."""
+        if self._protocol is not None:
+            self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Notify the protocol that the socket's write buffer has drained."""
+        if self._protocol is not None:
+            self._protocol.resume_writing()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """Notify the protocol of the lost connection, or log the unfinished handshake."""
+        if self._protocol is not None:
+            self._protocol.connection_lost(error)
+        else:
+            if self._closed_at is None:
+                self._listener.reject(self._raw.get_extra_info("peername"), str(error or "EOF"))
+            self._listener.waiting.discard(self)
+            self._listener.port.remove(self)
+        self._closed_at = self._opened_at
+        self._protocol = None  # break the reference cycle to free OpenSSL's buffers now
+
+    # Called by the port during the handshake.
+
+    @property
+    def idle_since(self) -> float:
+        """The event loop time at which the connection was accepted, plus its time in the handshake queue."""
+        return self._opened_at
+
+    def tick(self, now: float) -> None:
+        """Check the timeouts of the handshake and of closing."""
+        limits = self._listener.port.limits
+        if self in self._listener.waiting:
+            return
+        if self._closed_at is None and now >= self._opened_at + limits.handshake_seconds:
+            self._reject("TLS handshake was not finished in time")
+            self._raw.abort()
+        elif self._closed_at is not None and now >= self._closed_at + limits.closing_seconds:
+            self._raw.abort()
+
+    def shutdown(self) -> None:
+        """Close immediately, since no request can be running during the handshake."""
+        self.abort()
+
+    # Transport methods, called by the `Connection`.
+
+    def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
+        """Encrypt and send data."""
+        if self._closed_at is None and data:
+            written = self._tls.write(data)
+            assert written == len(data), (written, len(data))
+            self._send()
+
+    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview[Any]]) -> None:
+        """Encrypt and send several pieces of data."""
+        self.write(b"".join(list_of_data))
+
+    def close(self) -> None:
+        """Send pending data and a close_notify alert, then close without waiting for the client's alert."""
+        if self._closed_at is not None:
+            return
+        try:
+            self._tls.unwrap()
+        except ssl.SSLError:
+            pass  # OpenSSL has written our close_notify and is waiting for the client's
+        self._send()
+        self._closed_at = self._listener.port.loop.time()
+        self._raw.close()
+
+    def abort(self) -> None:
+        """Close at once."""
+        if self._closed_at is None:
+            self._closed_at = self._listener.port.loop.time()
+        self._raw.abort()
+
+    def is_closing(self) -> bool:
+        """Return whether nothing more can be written."""
+        return self._closed_at is not None or self._raw.is_closing()
+
+    def pause_reading(self) -> None:
+        """Stop reading from the client."""
+        self._is_reading = False
+        self._raw.pause_reading()
+
+    def resume_reading(self) -> None:
+        """Resume reading, starting with the data that is already buffered."""
+        self._is_reading = True
+        if not self._raw.is_closing():
+            self._continue_later(self._listener.port.loop.call_soon)
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Set the protocol that receives the data."""
+        self._protocol = protocol
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        """Return the protocol that receives the data."""
+        protocol: asyncio.BaseProtocol = self._protocol
+        return protocol
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Set the limits of the socket's buffer."""
+        self._raw.set_write_buffer_limits(high, low)
+
+    def get_write_buffer_size(self) -> int:
+        """Return the number of bytes in the socket's buffer."""
+        return self._raw.get_write_buffer_size()
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Return information about TLS or the socket."""
+        match name:
+            case "ssl_object":
+                return self._tls
+            case "sslcontext":
+                return self._tls.context
+            case _:
+                return self._raw.get_extra_info(name, default)
+
+
+def _record_end(data: bytes, start: int) -> int:
+    """Return the end of the record that begins at `start`, or 0 if it is not complete."""
+    size = len(data)
+    if size - start < RECORD_HEADER_BYTES:
+        return 0
+    length = data[start + 3] << 8 | data[start + 4]
+    if data[start + 1] != 3 or length > RECORD_BYTES + RECORD_OVERHEAD_BYTES:
+        return size  # not a TLS record; OpenSSL will report it
+    end = start + RECORD_HEADER_BYTES + length
+    return end if end <= size else 0

@@ -1,0 +1,57 @@
+"""The gRPC services of etcd, one module each.
+
+A method receives a call and the serialized request. It responds before it returns, or later from a callback.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.router import Router
+from etcdpy.api.rpc.services.auth import Auth
+from etcdpy.api.rpc.services.cluster import Cluster
+from etcdpy.api.rpc.services.election import Election
+from etcdpy.api.rpc.services.health import Health
+from etcdpy.api.rpc.services.internal_calls import InternalClient
+from etcdpy.api.rpc.services.kv import KV
+from etcdpy.api.rpc.services.lease import Lease
+from etcdpy.api.rpc.services.lock import Lock
+from etcdpy.api.rpc.services.maintenance import Maintenance
+from etcdpy.api.rpc.services.overload import Overload
+from etcdpy.api.rpc.services.usage import Usage
+from etcdpy.api.rpc.services.watch import Watch
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.grpc.router import Method
+    from etcdpy.operations.tracing.tracing import Tracing
+
+
+def make_router(
+    member: MemberView,
+    health: Health,
+    *,
+    stops_on_defragment: bool = False,
+    tracing: Tracing | None = None,
+    further: Iterable[Method] = (),
+) -> Router:
+    """Return the router of a client port, with all services of this package.
+
+    Args:
+        stops_on_defragment: whether the health service reports NOT_SERVING during defragmentation.
+        further: additional gRPC methods from other packages.
+    """
+    maintenance = Maintenance(member, health if stops_on_defragment else None)
+    services = (KV(member), Watch(member), Lease(member), Cluster(member), maintenance, Auth(member))
+    methods = [method for service in services for method in service.methods()]
+    if tracing is not None:
+        methods = [tracing.trace_method(method) for method in methods]
+    client = InternalClient(methods, member.work)
+    methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
+    methods += [*Usage(member).methods(), *Overload(member).methods(), *further]
+    return Router(member, methods) if tracing is None else tracing.make_router(member, methods)
+
+
+__all__ = ["Health", "make_router"]

@@ -1,0 +1,89 @@
+"""Base class of the gRPC services: encodes response headers, proposes requests and sends their results."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from mypy_extensions import mypyc_attr
+
+from etcdpy.api.rpc.grpc.errors import to_rpc_error
+from etcdpy.api.rpc.grpc.permissions import auth_info, may_delete
+from etcdpy.api.rpc.grpc.request_decoding import encode_canonical
+from etcdpy.api.rpc.grpc.response_encoding import HeaderEncoder
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.server.proposals import Done, Response, Result
+    from etcdpy.server.space.delete_size import DeletingRequest
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Service:
+    """Base class of the services of a member."""
+
+    def __init__(self, member: MemberView) -> None:
+        self._member = member
+        self._headers = HeaderEncoder(member.cluster_id, member.member_id)
+
+    def header(self, revision: int) -> bytes:
+        """Return the encoded header field of a response. Revision 0 is left out."""
+        return self._headers.encode(revision, self._member.raft_term)
+
+    def respond(self, call: Call, response: Response, revision: int) -> None:
+        """Send a response, prepending the encoded header. `response.header` must be unset."""
+        call.reply(self.header(revision) + response.SerializeToString())
+
+    def check_room_to_delete(self, call: Call, request: DeletingRequest) -> None:
+        """Raise NoRoomToDelete if the caller may delete the keys, but there is too little free disk space.
+
+        The check is skipped for callers without permission, because its error would reveal information about
+        the keys. Their request is proposed as in etcd, and fails when it is applied.
+        """
+        member = self._member
+        if not member.state.auth.is_enabled or may_delete(member, call, request):
+            member.check_room_to_delete(request)
+
+    def propose(self, call: Call, kind: str, request: Message, done: Done | None = None) -> None:
+        """Propose a request through Raft, with the caller's identity if auth is enabled.
+
+        Args:
+            kind: the request's field in InternalRaftRequest.
+            done: called with the result; by default the result is sent to the caller.
+        """
+        self.propose_canonical(call, kind, encode_canonical(request), done)
+
+    def propose_canonical(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
+        """Propose a serialized request. It must be in canonical form (`rpc.grpc.request_decoding`)."""
+        member, client = self._member, call.client
+        info = auth_info(member, call) if member.state.auth.is_enabled else None
+        cost = client.start_write(len(data))
+
+        def applied(result: Result) -> None:
+            client.end_write(cost)
+            if done is None:
+                self.send_result(call, result)
+            else:
+                done(result)
+
+        if info is None:
+            member.propose(kind, data, applied)
+        else:
+            member.propose(kind, data, applied, info)
+
+    def send_result(self, call: Call, result: Result) -> None:
+        """Send a result's response with its revision in the header, or fail the call with its error."""
+        if result.error is not None:
+            call.fail(to_rpc_error(result.error))
+            return
+        body = b"" if result.response is None else result.response.SerializeToString()
+        call.reply(self._headers.encode(result.revision, self._member.raft_term) + body)
+
+    def send_result_without_header(self, call: Call, result: Result) -> None:
+        """Like `send_result`, but without a header, for the few etcd responses that have none."""
+        if result.error is not None:
+            call.fail(to_rpc_error(result.error))
+            return
+        call.reply(b"" if result.response is None else result.response.SerializeToString())

@@ -1,0 +1,72 @@
+"""The gRPC health service (grpc.health.v1.Health): reports whether the server accepts calls.
+
+There is one status, that of the server as a whole, under the service name "".
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.call import Call
+
+
+class Health:
+    """The health status of the server, for load balancers and probes."""
+
+    def __init__(self) -> None:
+        self._is_serving = True
+        self._watchers: set[Call] = set()
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        service = "/grpc.health.v1.Health/"
+        return [
+            Method(service + "Check", Kind.UNARY, self.check),
+            Method(service + "List", Kind.UNARY, self.list),
+            Method(service + "Watch", Kind.SERVER_STREAM, self.watch),
+        ]
+
+    def set_serving(self, is_serving: bool) -> None:
+        """Set the status, and notify all Watch streams if it has changed."""
+        if is_serving == self._is_serving:
+            return
+        self._is_serving = is_serving
+        for call in tuple(self._watchers):
+            call.send(self._response())
+
+    def check(self, call: Call, data: bytes) -> None:
+        """Respond with the current status."""
+        if decode_request(HealthCheckRequest, data).service:
+            raise RpcError(Code.NOT_FOUND, "unknown service")
+        call.reply(self._response())
+
+    def list(self, call: Call, data: bytes) -> None:
+        """Respond with all statuses. The only entry is the status of the whole server."""
+        call.reply(HealthListResponse(statuses={"": self._status()}).SerializeToString())
+
+    def watch(self, call: Call, data: bytes) -> None:
+        """Send the current status and each change.
+
+        The stream of an unknown service stays open, because the protocol allows the service to be added
+        later.
+        """
+        if decode_request(HealthCheckRequest, data).service:
+            unknown = HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
+            call.send(unknown.SerializeToString())
+            return
+        self._watchers.add(call)
+        call.on_cancel = lambda: self._watchers.discard(call)
+        call.send(self._response())
+
+    def _response(self) -> bytes:
+        return self._status().SerializeToString()
+
+    def _status(self) -> HealthCheckResponse:
+        status = HealthCheckResponse.SERVING if self._is_serving else HealthCheckResponse.NOT_SERVING
+        return HealthCheckResponse(status=status)

@@ -1,0 +1,218 @@
+"""The KV service (etcdserverpb.KV): Range, RangeStream, Put, DeleteRange, Txn and Compact."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
+from etcdpy.api.rpc.grpc.permissions import check_admin, check_read, check_txn_read
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.response_encoding import (
+    single_key,
+)
+from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.services.base import Service
+from etcdpy.api.rpc.services.paged_reads import send_txn_response
+from etcdpy.api.rpc.services.range_call import RangeCall, is_small, run_read
+from etcdpy.api.rpc.services.range_compare_txn import RangeCompareTxn
+from etcdpy.api.rpc.services.range_stream import RangeStream
+from etcdpy.proto.rpc_pb2 import (
+    CompactionRequest,
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    TxnRequest,
+    TxnResponse,
+)
+from etcdpy.server.apply.fast_requests import (
+    COMPARES_MAX,
+    fast_decode_delete,
+    fast_decode_put,
+    fast_decode_txn,
+)
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
+from etcdpy.server.apply.request_checks import (
+    check_delete,
+    check_put,
+    check_range,
+    check_txn,
+    is_txn_read_only,
+    is_txn_serializable,
+)
+from etcdpy.server.apply.txn import read_txn
+from etcdpy.server.errors import NoSpace
+from etcdpy.state.mvcc import MvccError
+from etcdpy.state.mvcc.ranking import has_filters, is_key_order
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.server.apply.quota import SizedRequest
+    from etcdpy.server.proposals import Result
+
+
+class KV(Service):
+    """Handles key-value RPCs. Reads access the store directly, and writes are proposed through Raft."""
+
+    def __init__(self, member: MemberView) -> None:
+        super().__init__(member)  # mypyc leaks instances that inherit `__init__`
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        service = "/etcdserverpb.KV/"
+        return [
+            Method(service + "Range", Kind.UNARY, self.range, OnLearner.IF_SERIALIZABLE),
+            Method(service + "RangeStream", Kind.SERVER_STREAM, self.range_stream),
+            Method(service + "Put", Kind.UNARY, self.put, writes=True),
+            Method(service + "DeleteRange", Kind.UNARY, self.delete_range, writes=True),
+            Method(service + "Txn", Kind.UNARY, self.txn, writes=True),
+            Method(service + "Compact", Kind.UNARY, self.compact),
+        ]
+
+    def put(self, call: Call, data: bytes) -> None:
+        """Write a key."""
+        simple = fast_decode_put(data)
+        if simple is not None:
+            if not self._member.has_space(simple):  # `_check_space`, inlined for speed
+                raise NoSpace
+            self.propose_canonical(call, "put", data)
+            return
+        request = decode_request(PutRequest, data)
+        self._check_space(request)
+        check_put(request)
+        self.propose(call, "put", request)
+
+    def delete_range(self, call: Call, data: bytes) -> None:
+        """Delete a key or a range of keys."""
+        if fast_decode_delete(data) is not None:
+            self.propose_canonical(call, "delete_range", data)
+            return
+        request = decode_request(DeleteRangeRequest, data)
+        check_delete(request)
+        if request.range_end:
+            self.check_room_to_delete(call, request)
+        self.propose(call, "delete_range", request)
+
+    def compact(self, call: Call, data: bytes) -> None:
+        """Discard revisions older than the given one."""
+        if self._member.state.auth.is_enabled:
+            check_admin(self._member, call)
+        self.propose(call, "compaction", decode_request(CompactionRequest, data))
+
+    def range(self, call: Call, data: bytes) -> None:
+        """Read a key or a range of keys."""
+        single = single_key(data)
+        if single is not None:
+            key, is_serializable = single
+            range_call = RangeCall(self, self._member, call, key, None)
+            if is_serializable:
+                range_call.run()
+            else:
+                self._member.confirm_read(range_call.on_confirmed)
+            return
+        request = decode_request(RangeRequest, data)
+        check_range(request)
+        range_call = RangeCall(self, self._member, call, request.key, request)
+        if request.serializable:
+            self._member.work.run(range_call.run, call.client)
+        else:
+            self._member.confirm_read(range_call.on_confirmed)
+
+    def range_stream(self, call: Call, data: bytes) -> None:
+        """Read a range of keys and send it in several messages."""
+        request = decode_request(RangeRequest, data)
+        check_range(request)
+        if request.sort_order and not is_key_order(request):
+            raise RpcError(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
+        if has_filters(request):
+            raise RpcError(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
+
+        read = partial(self._start_stream, call, request)
+        self._run_read(call, read, is_serializable=request.serializable)
+
+    def _start_stream(self, call: Call, request: RangeRequest, is_admitted: bool = False) -> None:
+        if self._member.state.auth.is_enabled:
+            check_read(self._member, call, request.key, request.range_end)
+        if is_admitted or call.client.admits(Need.READ, READ_BYTES):
+            RangeStream(self._member, self.header, call, request)
+        else:
+            call.client.wait(call, Need.READ, READ_BYTES, partial(self._start_stream, call, request, True))
+
+    def txn(self, call: Call, data: bytes) -> None:
+        """Run a transaction. Read-only transactions bypass the Raft log."""
+        member = self._member
+        simple = fast_decode_txn(data)
+        if simple is not None and member.config.max_txn_ops >= COMPARES_MAX:
+            self._check_space(simple)
+            self.propose_canonical(call, "txn", data)
+            return
+        request = decode_request(TxnRequest, data)
+        self._check_space(request)
+        check_txn(request, member.config.max_txn_ops)
+        if is_txn_read_only(request):
+            read = partial(self._read_txn, call, request)
+            self._run_read(call, read, is_serializable=is_txn_serializable(request))
+        else:
+            self.check_room_to_delete(call, request)
+            self.propose(call, "txn", request, partial(self._send_txn_result, call))
+
+    def _check_space(self, request: SizedRequest) -> None:
+        if not self._member.has_space(request):
+            raise NoSpace
+
+    def _read_txn(self, call: Call, request: TxnRequest, is_admitted: bool = False) -> None:
+        """Run a read-only Txn and record its duration. Large reads are subject to backpressure."""
+        member, client = self._member, call.client
+        started = member.clock()
+
+        def on_read(success: bool) -> None:
+            member.metrics.requests.observe("readonly_txn", member.clock() - started, success=success)
+
+        is_admitted = is_admitted or client.admits(Need.READ, READ_BYTES)
+        store = member.state.store
+        ranges_before = store.metrics.ranges
+        response: TxnResponse | LargeTxnResponse | None = None
+        try:
+            if member.state.auth.is_enabled:
+                check_txn_read(member, call, request)
+            if not any(compare.range_end for compare in request.compare):
+                response = read_txn(store, request)
+            elif is_admitted:
+                RangeCompareTxn(member, self.header, call, request, on_read)
+                return
+        except FAULTS as fault:
+            on_read(not isinstance(fault, MvccError))  # etcd's metrics count "permission denied" as a success
+            raise
+        if response is not None and (is_admitted or _may_pass(call, response)):
+            store.metrics.count_txn(store.metrics.ranges - ranges_before)
+            on_read(True)
+            send_txn_response(member, self.header(store.revision), call, response)
+            return
+        if isinstance(response, LargeTxnResponse):
+            response.close()
+        store.metrics.ranges = ranges_before
+        client.wait(call, Need.READ, READ_BYTES, partial(self._read_txn, call, request, True))
+
+    def _send_txn_result(self, call: Call, result: Result) -> None:
+        """Send the result of a Txn, whose ranges may be too large to be read at once."""
+        response = result.response
+        if isinstance(response, LargeTxnResponse):
+            send_txn_response(self._member, self.header(result.revision), call, response, may_wait=False)
+        else:
+            self.send_result(call, result)
+
+    def _run_read(self, call: Call, read: Callable[[], None], *, is_serializable: bool) -> None:
+        """Run a potentially slow read in the scheduler, after confirming it if it is linearizable."""
+        step = partial(self._member.work.run, partial(run_read, call, read), call.client)
+        if is_serializable:
+            step()
+        else:
+            self._member.confirm_read(partial(run_read, call, step))
+
+
+def _may_pass(call: Call, response: TxnResponse | LargeTxnResponse) -> bool:
+    return not isinstance(response, LargeTxnResponse) and is_small(call, response.ByteSize())

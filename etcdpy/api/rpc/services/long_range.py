@@ -1,0 +1,70 @@
+"""Continues a Range RPC that is too large to finish in its first scheduler step."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.response_encoding import LIST_BYTES_MIN, EncodedList
+from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX, LargeResponse
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.server.apply.large_txn_response import OpenRange
+    from etcdpy.state.mvcc.range_cache import CacheKey
+
+
+class LongRange(LargeResponse):
+    """Reads the rest of a large range in steps and sends the response.
+
+    While reading, this object is a placeholder for its response in the range cache. A write to the range
+    evicts it, so as long as it is cached, identical requests can wait for its response. If it is still cached
+    at the end, the response replaces it.
+
+    Attributes:
+        followers: callbacks of identical requests. Each receives the response, or None if the request must
+            read the range itself.
+    """
+
+    def __init__(
+        self,
+        member: MemberView,
+        call: Call,
+        head: bytes,
+        opened: OpenRange,
+        cache_key: CacheKey | None,
+        on_read: Callable[[bool], None],
+    ) -> None:
+        self._cache_key = cache_key
+        self.followers: list[Callable[[EncodedList | None], None]] = []
+        if cache_key is not None:
+            member.state.store.range_cache.add(cache_key, self, 0)
+        super().__init__(
+            member,
+            call,
+            head,
+            [opened],
+            lambda ranges: [ranges[0], ranges[0].tail],
+            RESPONSE_BYTES_MAX,
+            on_read,
+        )
+
+    def _reply(self, encoded: EncodedList) -> None:
+        self._share(encoded)
+        super()._reply(encoded)
+
+    def _free_memory(self) -> None:
+        super()._free_memory()
+        self._share(None)
+
+    def _share(self, encoded: EncodedList | None) -> None:
+        cache, key = self._store.range_cache, self._cache_key
+        if key is not None and cache.get(key) is self:
+            cache.drop(key)
+            if encoded is not None and encoded.size >= LIST_BYTES_MIN:
+                cache.add(key, encoded, encoded.size)
+        followers, self.followers = self.followers, []
+        for follower in followers:
+            follower(encoded)

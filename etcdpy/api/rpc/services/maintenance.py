@@ -1,0 +1,221 @@
+"""The Maintenance service (etcdserverpb.Maintenance): status, alarms, defragmentation, hashes, snapshots."""
+
+from __future__ import annotations
+
+from functools import partial
+from hashlib import sha256
+from time import perf_counter
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
+from etcdpy.api.rpc.grpc.permissions import check_admin, user_info
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.services.base import Service
+from etcdpy.proto.rpc_pb2 import (
+    AlarmRequest,
+    AlarmType,
+    DowngradeRequest,
+    HashKVRequest,
+    HashKVResponse,
+    HashResponse,
+    MoveLeaderRequest,
+    SnapshotRequest,
+    SnapshotResponse,
+)
+from etcdpy.server.errors import Stopped, UnknownMethod
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView, SnapshotSource
+    from etcdpy.api.rpc.services.health import Health
+    from etcdpy.server.proposals import Result
+    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.state.mvcc import HashKV, Store
+
+UNKNOWN_ALARM: Final = "etcdserver: unknown alarm type"
+SNAPSHOT_CHUNK_BYTES: Final = 32 * 1024
+# Streaming a snapshot pauses at this many unsent bytes, until the client has read some of them.
+SNAPSHOT_PENDING_BYTES_MAX: Final = 1024 * 1024
+
+
+class Maintenance(Service):
+    """Handles maintenance RPCs for this member and its data."""
+
+    def __init__(self, member: MemberView, health: Health | None = None) -> None:
+        """Create the service; `health` reports NOT_SERVING during defragmentations."""
+        super().__init__(member)
+        self._health = health
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        service = "/etcdserverpb.Maintenance/"
+        return [
+            Method(service + "Alarm", Kind.UNARY, self.alarm),
+            Method(service + "Status", Kind.UNARY, self.status, OnLearner.ALWAYS),
+            Method(service + "Defragment", Kind.UNARY, self.defragment),
+            Method(service + "Hash", Kind.UNARY, self.hash),
+            Method(service + "HashKV", Kind.UNARY, self.hash_kv),
+            Method(service + "Snapshot", Kind.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
+            Method(service + "MoveLeader", Kind.UNARY, self.move_leader),
+            Method(service + "Downgrade", Kind.UNARY, self.downgrade),
+        ]
+
+    def alarm(self, call: Call, data: bytes) -> None:
+        """List, raise or clear alarms."""
+        request = decode_request(AlarmRequest, data)
+        if request.action == AlarmRequest.GET:
+            self._check_user(call)
+        else:
+            self._check_admin(call)
+        if not AlarmRequest.GET <= request.action <= AlarmRequest.DEACTIVATE:
+            raise UnknownMethod
+        if request.action == AlarmRequest.ACTIVATE and request.alarm not in AlarmType.values():
+            raise RpcError(Code.INVALID_ARGUMENT, UNKNOWN_ALARM)  # would crash the Go members of the cluster
+        self.propose(call, "alarm", request)
+
+    def status(self, call: Call, data: bytes) -> None:
+        """Respond with the status of this member."""
+        self._check_user(call)
+        member = self._member
+        call.reply(self.header(member.state.store.revision) + member.status())
+
+    def defragment(self, call: Call, data: bytes) -> None:
+        """Return unused space of the backend to the file system."""
+        self._check_admin(call)
+        health = self._health
+
+        def done(result: Result) -> None:
+            if health is not None:
+                health.set_serving(True)
+            self.send_result_without_header(call, result)
+
+        if health is not None:
+            health.set_serving(False)
+        self._member.defragment(done)
+
+    def hash(self, call: Call, data: bytes) -> None:
+        """Respond with the hash of the whole backend."""
+        self._check_admin(call)
+        self._member.hash(partial(self._send_hash, call, self._member.state.store, perf_counter()))
+
+    def _send_hash(
+        self, call: Call, store: Store, started: float, digest: int | None, error: Exception | None
+    ) -> None:
+        store.metrics.hashes_s.observe(perf_counter() - started)
+        if digest is None:
+            call.fail(to_rpc_error(error or Stopped()))
+        else:
+            self.respond(call, HashResponse(hash=digest), store.revision)
+
+    def hash_kv(self, call: Call, data: bytes) -> None:
+        """Respond with the hash of all keys up to a revision."""
+        self._check_admin(call)
+        done = partial(self._send_hash_kv, call, self._member.state.store, perf_counter())
+        self._member.hash_kv(decode_request(HashKVRequest, data).revision, done)
+
+    def _send_hash_kv(
+        self, call: Call, store: Store, started: float, found: HashKV | None, error: Exception | None
+    ) -> None:
+        store.metrics.revision_hashes_s.observe(perf_counter() - started)
+        if found is None:
+            call.fail(to_rpc_error(error or Stopped()))
+            return
+        digest, compact_revision, hash_revision = found
+        response = HashKVResponse(hash=digest, compact_revision=compact_revision, hash_revision=hash_revision)
+        self.respond(call, response, store.revision)
+
+    def snapshot(self, call: Call, data: bytes) -> None:
+        """Send the backend as a database file."""
+        decode_request(SnapshotRequest, data)  # it has no fields, but must be well-formed
+        self._check_admin(call)
+
+        def opened(source: SnapshotSource | None, error: Exception | None) -> None:
+            if source is None:
+                call.fail(_snapshot_error(error or Stopped()))
+            elif call.closed:
+                source.close()
+            else:
+                _SnapshotStream(call, source, self._member.work).start()
+
+        self._member.open_snapshot(opened)
+
+    def move_leader(self, call: Call, data: bytes) -> None:
+        """Transfer leadership to another member."""
+        self._check_admin(call)
+        target = decode_request(MoveLeaderRequest, data).targetID
+        self._member.move_leader(target, partial(self.send_result_without_header, call))
+
+    def downgrade(self, call: Call, data: bytes) -> None:
+        """Validate, enable or cancel a downgrade of the cluster to an older release."""
+        self._check_admin(call)
+        request = decode_request(DowngradeRequest, data)
+        if not DowngradeRequest.VALIDATE <= request.action <= DowngradeRequest.CANCEL:
+            raise UnknownMethod
+        self._member.downgrade(request, partial(self.send_result, call))
+
+    def _check_user(self, call: Call) -> None:
+        if self._member.state.auth.is_enabled:
+            user_info(self._member, call)
+
+    def _check_admin(self, call: Call) -> None:
+        if self._member.state.auth.is_enabled:
+            check_admin(self._member, call)
+
+
+def _snapshot_error(error: Exception) -> RpcError:
+    if isinstance(error, OSError):  # `SnapshotAborted`
+        return RpcError(Code.RESOURCE_EXHAUSTED, f"etcdserver: {error}")
+    return to_rpc_error(error)
+
+
+class _SnapshotStream:
+    """Streams a snapshot to a client: the database in chunks, followed by the SHA-256 of all chunks.
+
+    Reading a chunk involves encoding its records, so each chunk is a separate scheduler step.
+    """
+
+    def __init__(self, call: Call, source: SnapshotSource, scheduler: Scheduler) -> None:
+        self._call = call
+        self._source = source
+        self._scheduler = scheduler
+        self._is_scheduled = False
+        self._remaining = source.size_bytes
+        self._digest = sha256()
+
+    def start(self) -> None:
+        self._call.on_cancel = self._source.close
+        self._call.on_writable = self._schedule
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._scheduler.add(self._send_chunk, self._call.client)
+
+    def _send_chunk(self) -> None:
+        self._is_scheduled = False
+        call = self._call
+        if call.closed:
+            self._source.close()
+            return
+        try:
+            blob = self._source.read(min(SNAPSHOT_CHUNK_BYTES, self._remaining))
+        except OSError as error:
+            self._source.close()
+            call.fail(_snapshot_error(error))
+            return
+        assert blob, f"snapshot ended {self._remaining} bytes early"
+        self._digest.update(blob)
+        self._remaining -= len(blob)
+        self._send(blob)
+        if not self._remaining:
+            self._send(self._digest.digest())
+            self._source.close()
+            call.finish()
+        elif call.pending_bytes < SNAPSHOT_PENDING_BYTES_MAX:
+            self._schedule()
+
+    def _send(self, blob: bytes) -> None:
+        response = SnapshotResponse(remaining_bytes=self._remaining, blob=blob, version=self._source.version)
+        self._call.send(response.SerializeToString())

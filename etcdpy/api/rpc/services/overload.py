@@ -1,0 +1,30 @@
+"""The Overload service (etcdpy.Overload), an etcdpy extension that lists throttled clients."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.permissions import check_admin
+from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.proto.overload_pb2 import SlowedClientsResponse
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+
+
+class Overload:
+    """Lists throttled clients by user and address, which are too sensitive for the public metrics."""
+
+    def __init__(self, member: MemberView) -> None:
+        self._member = member
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        return [Method("/etcdpy.Overload/SlowedClients", Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS)]
+
+    def slowed_clients(self, call: Call, data: bytes) -> None:
+        """Respond with the throttled clients that the port found in its last periodic check."""
+        if self._member.state.auth.is_enabled:
+            check_admin(self._member, call)
+        call.reply(SlowedClientsResponse(clients=call.client.shared.slowed).SerializeToString())

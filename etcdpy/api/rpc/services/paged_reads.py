@@ -1,0 +1,372 @@
+"""Large Range and Txn responses, whose keys are read over several scheduler steps.
+
+Such a response is one gRPC message, and its length must be sent first. Normally the response is buffered in
+memory while it is read. If it grows too large or memory is low, the first pass only measures its size. A
+second pass then reads the keys again, only as fast as the client receives them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.backpressure import Need
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large, to_rpc_error
+from etcdpy.api.rpc.grpc.response_encoding import EncodedList, encode_kvs, kv_fields, range_tail
+from etcdpy.proto.wire.parts import total_size
+from etcdpy.proto.wire.protobuf import encode_field, encode_varint
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
+from etcdpy.server.errors import Stopped
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.proto.rpc_pb2 import TxnResponse
+    from etcdpy.server.apply.large_txn_response import OpenRange
+    from etcdpy.server.apply.ranges import Reader
+
+# Responses within these limits are buffered in memory, which is faster than reading them twice.
+RESPONSE_BYTES_MAX: Final = 16 << 20
+TXN_RESPONSE_BYTES_MAX: Final = 1 << 20
+RESPONSE_KEYS_MAX: Final = 1 << 16
+# Reading pauses above this many unsent bytes, until the client has received some of them.
+PENDING_BYTES_MAX: Final = 1 << 20
+CHUNK_BYTES: Final = 1 << 18
+# Smaller step sizes, used for clients that may not buffer responses (see `Client.may_buffer`).
+LEAN_CHUNK_BYTES: Final = 16 * 1024
+LEAN_ROWS: Final = 128
+# Estimated memory of one index entry held by a reader, including its key.
+ROW_BYTES: Final = 200
+# Under memory pressure, only one read at a time may sort more than this many bytes.
+SORTED_BYTES_MAX: Final = 128 * 1024
+
+_HEADER: Final = b"\x0a"  # header = 1 in all responses
+_EMPTY_HEADER: Final = b"\x0a\x00"
+_SUCCEEDED: Final = b"\x10\x01"  # TxnResponse.succeeded = 2
+_RESPONSES: Final = b"\x1a"  # TxnResponse.responses = 3
+_RESPONSE_RANGE: Final = b"\x0a"  # ResponseOp.response_range = 1
+_RESPONSE_TXN: Final = b"\x22"  # ResponseOp.response_txn = 4
+
+
+class PagedRead:
+    """Base class for RPCs that read ranges in steps. It schedules the steps and closes the readers.
+
+    Args:
+        on_read: called with True once everything has been read, or with False if the RPC ends earlier.
+        may_wait: whether the read may wait for memory. False for the response of a committed write, which a
+            compaction could otherwise destroy during the wait.
+    """
+
+    def __init__(
+        self,
+        member: MemberView,
+        call: Call,
+        readers: Sequence[Reader],
+        on_read: Callable[[bool], None] | None = None,
+        *,
+        may_wait: bool = True,
+    ) -> None:
+        self._member = member
+        self._call = call
+        self._client = call.client
+        self._may_wait = may_wait
+        self._reader_bytes = self._sorted_bytes = 0
+        self._is_sorting = False
+        self._store = member.state.store
+        self._readers = readers
+        self._on_read = on_read
+        self._is_scheduled = False
+        call.on_cancel = self._close
+
+    def _close(self) -> None:
+        for reader in self._readers:
+            reader.close()
+        self._readers = ()
+        if self._client.shared.sorter is self:
+            self._client.shared.sorter = None
+            self._client.shared.wake()
+        self._reserve_readers()
+        self._report_read(success=False)
+
+    def _reserve_readers(self) -> None:
+        sorted_bytes = rows = 0
+        for reader in self._readers:
+            sorted_bytes += reader.sorted_bytes
+            rows += reader.rows_in_memory
+        self._is_sorting = sorted_bytes > max(self._sorted_bytes, SORTED_BYTES_MAX)
+        self._sorted_bytes = sorted_bytes
+        size = sorted_bytes + ROW_BYTES * rows
+        self._client.reserve(size - self._reader_bytes)
+        self._reader_bytes = size
+
+    def _report_read(self, *, success: bool) -> None:
+        on_read, self._on_read = self._on_read, None
+        if on_read is not None:
+            on_read(success)
+
+    def _schedule(self, step: Callable[[], None]) -> None:
+        """Run a step in the member's scheduler. Does nothing if one is scheduled already."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._client.running_reads += 1
+            self._member.work.add(partial(self._run, step), self._client)
+
+    def _wait(self, need: Need, size: int, step: Callable[[], None]) -> None:
+        """Run a step once the memory budget allows it."""
+        self._is_scheduled = True
+        self._client.wait(self._call, need, size, partial(self._resume, step))
+
+    def _resume(self, step: Callable[[], None]) -> None:
+        self._client.running_reads += 1
+        self._run(step)
+
+    def _schedule_chunk(self, step: Callable[[], None]) -> None:
+        """Schedule the step that sends the next chunk, unless too many bytes are still unsent."""
+        pending_max = PENDING_BYTES_MAX if self._client.may_buffer else WRITABLE_BYTES
+        if self._is_scheduled or self._call.pending_bytes > pending_max:
+            return
+        if not self._may_wait or self._client.admits(Need.CHUNK):
+            self._schedule(step)
+        else:
+            self._wait(Need.CHUNK, 0, step)
+
+    def _run(self, step: Callable[[], None]) -> None:
+        self._is_scheduled = False
+        self._client.running_reads -= 1
+        self._client.shared.wake()
+        if self._call.closed:
+            self._close()
+            return
+        shared = self._client.shared
+        if self._is_sorting and self._may_wait and shared.is_short and shared.sorter is not self:
+            if shared.sorter is not None:
+                self._wait(Need.SORT, 0, step)
+                return
+            shared.sorter = self
+        try:
+            if self._member.state.store is not self._store:
+                raise Stopped  # a snapshot from the leader has replaced the store
+            step()
+            self._reserve_readers()
+        except FAULTS as error:
+            self._close()
+            self._call.fail(to_rpc_error(error))
+
+    def _finish(self) -> None:
+        self._close()
+        self._call.finish()
+
+
+class MeasuredRange:
+    """One range within a response, with its encoded size.
+
+    Attributes:
+        size: the size of the key-values read so far, encoded as RangeResponse fields.
+        fields: the encoded fields, kept only while the response is buffered in memory.
+    """
+
+    def __init__(self, reader: Reader) -> None:
+        self.reader = reader
+        self.size = 0
+        self.fields: list[bytes] = []
+
+    @property
+    def tail(self) -> bytes:
+        """The encoded fields that follow the key-values. Valid once the whole range has been measured."""
+        return range_tail(self.reader.count, self.reader.has_more)
+
+
+Part = bytes | MeasuredRange
+
+
+class LargeResponse(PagedRead):
+    """Reads and sends a single-message response of any size.
+
+    Args:
+        head: the encoded header of the message.
+        make_parts: called with the measured ranges; returns the rest of the message as ordered parts.
+        bytes_max: a larger response is read twice instead of buffered, if the transport can stream it.
+        on_read: see PagedRead; the ranges count as read once they have been measured.
+        may_wait: see PagedRead.
+    """
+
+    def __init__(
+        self,
+        member: MemberView,
+        call: Call,
+        head: bytes,
+        ranges: Sequence[OpenRange],
+        make_parts: Callable[[Sequence[MeasuredRange]], list[Part]],
+        bytes_max: int,
+        on_read: Callable[[bool], None] | None = None,
+        *,
+        may_wait: bool = True,
+    ) -> None:
+        super().__init__(member, call, [one.reader for one in ranges], on_read, may_wait=may_wait)
+        self._head = head
+        self._make_parts = make_parts
+        self._bytes_max = bytes_max if call.client.may_buffer else 0
+        self._is_buffered_whole = call.memory_of_long_reply(1) > 0
+        self._is_collecting = True
+        self._collected_bytes = 0
+        self._collected_keys = 0
+        self._measured = [MeasuredRange(one.reader) for one in ranges]
+        self._unmeasured: deque[MeasuredRange] = deque(self._measured)
+        for measured, one in zip(self._measured, ranges, strict=True):
+            self._add(measured, one.kvs)
+            one.kvs.clear()
+        self._schedule(self._measure_next)
+
+    def _close(self) -> None:
+        super()._close()
+        self._free_memory()
+
+    def _free_memory(self) -> None:
+        """Stop buffering the response and release its memory."""
+        self._is_collecting = False
+        self._client.reserve(-self._collected_bytes)
+        self._collected_bytes = 0
+        for measured in self._measured:
+            measured.fields = []
+
+    def _add(self, measured: MeasuredRange, kvs: list[bytes]) -> None:
+        fields = kv_fields(kvs)
+        size = total_size(fields)
+        measured.size += size
+        if not self._is_collecting:
+            return
+        measured.fields += fields
+        self._collected_keys += len(kvs)
+        self._collected_bytes += size
+        self._client.reserve(size)
+        if self._call.supports_long_reply and (
+            self._collected_bytes > self._bytes_max
+            or self._collected_keys > RESPONSE_KEYS_MAX
+            or self._client.shared.is_short
+        ):
+            self._free_memory()
+
+    def _measure_next(self) -> None:
+        measured = self._unmeasured[0]
+        self._add(measured, measured.reader.read())
+        if measured.reader.at_end:
+            # Keep sorted results only for a single range that will not wait for memory. A Txn may have many
+            # sorted ranges, and only one at a time should be in memory.
+            measured.reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
+            self._unmeasured.popleft()
+        if self._unmeasured:
+            self._schedule(self._measure_next)
+            return
+        self._report_read(success=True)
+        parts = self._make_parts(self._measured)
+        if self._is_collecting:
+            collected: list[bytes] = []
+            for part in parts:
+                collected += [part] if isinstance(part, bytes) else part.fields
+            self._reply(EncodedList(collected, _size_of(parts)))
+        else:
+            self._parts = deque([self._head, *parts])
+            size = _size_of(self._parts)
+            if size > REPLY_BYTES_MAX:
+                raise reply_too_large(size)
+            memory = self._call.memory_of_long_reply(size)
+            if memory and self._may_wait and not self._client.admits(Need.MESSAGE, memory):
+                self._wait(Need.MESSAGE, memory, partial(self._start_long_reply, size))
+            else:
+                self._start_long_reply(size)
+
+    def _reply(self, encoded: EncodedList) -> None:
+        self._close()
+        if not self._may_wait:
+            self._client.note_reply(encoded.size)
+        self._call.reply_parts(self._head, encoded.parts, encoded.size)
+
+    def _start_long_reply(self, size: int) -> None:
+        """Send the message length. After this, the RPC can only be completed or reset."""
+        self._call.start_long_reply(size)
+        if not self._may_wait:
+            self._client.note_reply(size)
+        if self._is_buffered_whole:
+            self._may_wait = False  # the transport has already reserved all the memory
+        self._call.on_writable = partial(self._schedule_chunk, self._send)
+        self._schedule(self._send)
+
+    def _send(self) -> None:
+        """Send the pending parts, up to and including the next chunk of key-values."""
+        parts = self._parts
+        while parts:
+            part = parts[0]
+            if isinstance(part, bytes):
+                self._call.continue_long_reply([part])
+                parts.popleft()
+                continue
+            self._call.continue_long_reply(encode_kvs(self._read_chunk(part.reader)))
+            if part.reader.at_end:
+                part.reader.close()
+                parts.popleft()
+            break
+        if not parts:
+            self._finish()
+        else:
+            self._schedule_chunk(self._send)
+
+    def _read_chunk(self, reader: Reader) -> list[bytes]:
+        client = self._client
+        has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
+        if has_room or client.may_buffer or self._is_buffered_whole:
+            return reader.read(0, CHUNK_BYTES)
+        reader.rows_max = min(reader.rows_max, LEAN_ROWS)
+        return reader.read(0, LEAN_CHUNK_BYTES)
+
+
+def send_txn_response(
+    member: MemberView,
+    encoded_header: bytes,
+    call: Call,
+    response: TxnResponse | LargeTxnResponse,
+    *,
+    may_wait: bool = True,
+) -> None:
+    """Respond to a Txn, after reading the rest of its ranges."""
+    if not isinstance(response, LargeTxnResponse):
+        call.reply(encoded_header + response.SerializeToString())
+        return
+    if call.closed:
+        response.close()
+        return
+
+    def make_parts(ranges: Sequence[MeasuredRange]) -> list[Part]:
+        revisions = [one.revision for one in response.ranges]
+        return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
+
+    ranges = response.ranges
+    LargeResponse(member, call, encoded_header, ranges, make_parts, TXN_RESPONSE_BYTES_MAX, may_wait=may_wait)
+
+
+def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]]) -> tuple[list[Part], int]:
+    """Return the parts of a TxnResponse without its header, and their size in bytes."""
+    parts: list[Part] = [_SUCCEEDED] if response.succeeded else []
+    for operation in response.responses:
+        kind = operation.WhichOneof("response")
+        inner: list[Part]
+        if kind == "response_txn":
+            inner, size = _txn_parts(operation.response_txn, ranges)
+            inner.insert(0, _EMPTY_HEADER)
+            inner.insert(0, _RESPONSE_TXN + encode_varint(size + len(_EMPTY_HEADER)))
+        elif kind is None:
+            revision, measured = next(ranges)
+            header = encode_field(_HEADER, b"\x18" + encode_varint(revision))
+            size = len(header) + measured.size + len(measured.tail)
+            inner = [_RESPONSE_RANGE + encode_varint(size) + header, measured, measured.tail]
+        else:
+            inner = [operation.SerializeToString()]
+        parts += [_RESPONSES + encode_varint(_size_of(inner)), *inner]
+    return parts, _size_of(parts)
+
+
+def _size_of(parts: Iterable[Part]) -> int:
+    return sum(len(part) if isinstance(part, bytes) else part.size for part in parts)

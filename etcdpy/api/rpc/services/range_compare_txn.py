@@ -1,0 +1,100 @@
+"""Evaluates a read-only Txn with range compares in several steps, at the revision at which it started."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.services.paged_reads import PagedRead, send_txn_response
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
+from etcdpy.server.apply.txn import read_branches
+from etcdpy.state.mvcc import Compacted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.proto.rpc_pb2 import TxnRequest
+    from etcdpy.state.mvcc import KeyMeta, RangeReader, Store
+
+
+class StoreAt:
+    """A view of the store at the revision at which this object was created.
+
+    Reads fail with `Compacted` once the revision has been compacted.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.revision = store.revision
+        self.compact_revision = store.compact_revision
+
+    def current(self, key: bytes) -> KeyMeta | None:
+        """Return a key's metadata without its value, or None if the key does not exist."""
+        with closing(self.open_range(RangeRequest(key=key, keys_only=True))) as reader:
+            metas = reader.read_metas()
+        return metas[0][1] if metas else None
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the serialized key-value of a key, None if it does not exist."""
+        kvs = self.open_range(RangeRequest(key=key)).read_all()
+        return kvs[0] if kvs else None
+
+    def open_range(self, request: RangeRequest) -> RangeReader:
+        """Open a range reader at this view's revision, like `Store.open_range`."""
+        return self._store.open_range(request, self.revision)
+
+
+class RangeCompareTxn(PagedRead):
+    """One read-only Txn RPC whose compares cover key ranges and are evaluated in steps."""
+
+    def __init__(
+        self,
+        member: MemberView,
+        header: Callable[[int], bytes],
+        call: Call,
+        request: TxnRequest,
+        on_read: Callable[[bool], None],
+    ) -> None:
+        super().__init__(member, call, (), on_read)
+        self._header = header
+        self._request = request
+        self._begin()
+
+    def _begin(self) -> None:
+        compares = self._request.compare
+        self._reader = StoreAt(self._store)
+        self._compares = RangeCompares(compare for compare in compares if compare.range_end)
+        self._steps = self._compares.steps(self._reader)
+        if all(key_compare_holds(self._reader, compare) for compare in compares if not compare.range_end):
+            self._schedule(self._compare_next)
+        else:
+            self._respond(succeeded=False)
+
+    def _close(self) -> None:
+        super()._close()
+        self._steps.close()
+
+    def _compare_next(self) -> None:
+        try:
+            is_decided = next(self._steps, self) is self or self._compares.has_failed
+            if is_decided:
+                self._respond(succeeded=not self._compares.has_failed)
+            else:
+                self._schedule(self._compare_next)
+        except Compacted:
+            if self._reader.revision >= self._store.compact_revision:
+                raise
+            self._begin()  # the revision was compacted between two steps: start again at the current one
+
+    def _respond(self, *, succeeded: bool) -> None:
+        self._steps.close()
+        request = self._request
+        response = read_branches(self._reader, request, [succeeded])
+        self._report_read(success=True)
+        self._store.metrics.count_txn(
+            len(request.compare) + len(request.success if succeeded else request.failure)
+        )
+        send_txn_response(self._member, self._header(self._reader.revision), self._call, response)

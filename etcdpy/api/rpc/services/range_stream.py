@@ -1,0 +1,106 @@
+"""Runs a RangeStream RPC: sends one message per chunk of keys, as fast as the client receives them."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.permissions import check_read
+from etcdpy.api.rpc.grpc.response_encoding import encode_stream_chunk, range_tail
+from etcdpy.api.rpc.services.paged_reads import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.parts import total_size
+from etcdpy.state.mvcc import MvccError
+from etcdpy.state.mvcc.values import STEP_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+
+# The first chunk is small, so that the client gets a response quickly. Later chunks grow towards
+# --max-request-bytes.
+FIRST_CHUNK_KEYS: Final = 10
+CHUNK_KEYS_MAX: Final = 1024
+
+
+class RangeStream(PagedRead):
+    """One RangeStream RPC. As in etcd, only the last message has the header, `count` and `more`.
+
+    Given a sort target without a sort order, etcd sorts each message separately, so a multi-message response
+    repeats and skips keys. We send such a response in key order instead, and sort it only if it fits in the
+    first chunk.
+    """
+
+    def __init__(
+        self, member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest
+    ) -> None:
+        store = member.state.store
+        self._request = request
+        self._head = header(store.revision)
+        self._chunk_keys = FIRST_CHUNK_KEYS
+        self._read_s = 0.0  # time spent so far on reading the next chunk
+        self._reader = self._sorted = store.open_range(request)
+        self._is_sorted = request.sort_target != RangeRequest.KEY
+        if self._is_sorted and not request.count_only and not 0 < request.limit <= FIRST_CHUNK_KEYS:
+            in_key_order = RangeRequest()
+            in_key_order.CopyFrom(request)
+            in_key_order.sort_target = RangeRequest.KEY
+            self._reader, self._is_sorted = store.open_range(in_key_order), False
+        super().__init__(member, call, [self._reader, self._sorted])
+        call.on_writable = partial(self._schedule_chunk, self._send)
+        self._schedule(self._send)
+
+    def _send(self) -> None:
+        if self._member.state.auth.is_enabled:
+            # Checked for each chunk, because the permission may have been revoked since the last one.
+            check_read(self._member, self._call, self._request.key, self._request.range_end)
+        kvs = self._read()
+        reader = self._reader
+        if reader.at_end:
+            tail = range_tail(reader.count, reader.has_more)
+            self._call.send_parts(encode_stream_chunk(self._head, kvs, tail))
+            self._finish()
+            return
+        if kvs:
+            self._call.send_parts(encode_stream_chunk(b"", kvs, b""))
+        self._schedule_chunk(self._send)
+
+    def _read(self) -> list[bytes]:
+        """Return the next chunk of key-values, or an empty list if it needs more steps.
+
+        As in etcd, the metrics count each chunk as one range.
+        """
+        clock, reads, reader = self._member.clock, self._member.metrics.reads, self._reader
+        chunk_bytes = self._member.config.max_request_bytes
+        started = clock()
+        try:
+            if self._client.may_buffer or self._request.sort_target != RangeRequest.KEY:
+                # The byte limit leaves space for the first chunk's ten keys, however large they are.
+                kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
+            else:
+                reader.rows_max = min(reader.rows_max, LEAN_ROWS)
+                kvs = reader.read(min(self._chunk_keys, LEAN_ROWS), LEAN_CHUNK_BYTES)
+        except MvccError:
+            reads.observe(self._read_s + clock() - started, success=False)
+            raise
+        self._read_s += clock() - started
+        if reader is not self._sorted and reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
+            self._reader, self._is_sorted = self._sorted, True
+            return []
+        if kvs or reader.at_end:
+            reads.observe(self._read_s)
+            self._read_s = 0.0
+            self._resize(total_size(kvs), chunk_bytes)
+        if reader.at_end and reader.has_more and not self._is_sorted:
+            # Match etcd's metrics: it runs an extra range to count the keys beyond the limit.
+            self._store.metrics.ranges += 1
+            reads.observe(0.0)
+        return kvs
+
+    def _resize(self, size: int, intended: int) -> None:
+        if size < intended // 2:
+            self._chunk_keys = min(2 * self._chunk_keys, CHUNK_KEYS_MAX)
+        elif size > 2 * intended:
+            self._chunk_keys = max(1, self._chunk_keys // 2)

@@ -1,0 +1,60 @@
+"""The Usage service (etcdpy.Usage), an etcdpy extension that reports what takes up database space."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
+from etcdpy.api.rpc.grpc.permissions import check_admin
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
+from etcdpy.state.usage.sums import check_request
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+
+
+class Usage:
+    """Scans this member's store. A scan works without a quorum and while alarms are active."""
+
+    def __init__(self, member: MemberView) -> None:
+        self._member = member
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        return [Method("/etcdpy.Usage/Scan", Kind.SERVER_STREAM, self.scan, OnLearner.ALWAYS)]
+
+    def scan(self, call: Call, data: bytes) -> None:
+        """Send the progress of a scan, then its report."""
+        request = decode_request(UsageRequest, data)
+        if self._member.state.auth.is_enabled:
+            check_admin(self._member, call)
+        try:
+            check_request(request)
+        except ValueError as error:
+            raise RpcError(Code.INVALID_ARGUMENT, f"etcdserver: {error}") from None
+        self._member.scan_usage(request, _Responses(call))
+
+
+class _Responses:
+    """Sends the results of a scan to a call. Implements `UsageCaller`."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+
+    @property
+    def is_gone(self) -> bool:
+        return self._call.closed
+
+    def progress(self, scanned_keys: int) -> None:
+        if not self._call.pending_bytes:
+            self._call.send(UsageResponse(scanned_keys=scanned_keys).SerializeToString())
+
+    def finish(self, result: UsageReport | Exception) -> None:
+        if isinstance(result, UsageReport):
+            self._call.send(UsageResponse(report=result).SerializeToString())
+            self._call.finish()
+        else:
+            self._call.fail(to_rpc_error(result))

@@ -1,0 +1,320 @@
+"""The Watch service (etcdserverpb.Watch), which multiplexes many watches on one stream.
+
+The watch hub encodes events once for all watchers. A response consists of a header, the watch ID and those
+encoded events; streams that use the same watch ID share the whole response.
+
+Events are not queued for slow clients. While a stream has too many unsent bytes, or the server is low on
+memory, `deliver` refuses events and the hub remembers each watcher's position. The stream tells the hub to
+resume once it can send again. Responses to requests cannot be refused, so the stream stops reading requests
+while it is backed up.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.api.rpc.grpc.permissions import auth_info
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.router import Kind, Method
+from etcdpy.api.rpc.services.base import Service
+from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
+from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.state.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
+from etcdpy.state.mvcc.watch import EmptyWatchRange
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.state.mvcc.watch import Watcher
+    from etcdpy.state.mvcc.watch_events import EncodedEvents
+
+# A client with more unsent bytes than this counts as slow. The value is several typical flow-control windows,
+# but small compared with the largest response.
+PENDING_BYTES_MAX: Final = 1024 * 1024
+# etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
+# fragmented.
+GRPC_OVERHEAD_BYTES: Final = 512 * 1024
+
+# Event batches above this size are shared, not copied per response. It is below any fragment size.
+COPIED_BYTES_MAX: Final = SMALL_BYTES
+# Event batches above this size are sent as parts, because joining them would take over a millisecond.
+JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
+
+INVALID_WATCH_ID: Final = -1
+DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
+EMPTY_RANGE: Final = "mvcc: watcher range is empty"
+NEGATIVE_START: Final = "etcdserver: mvcc: required revision has been compacted"
+
+_WATCH_ID: Final = b"\x10"  # WatchResponse.watch_id = 2
+_FRAGMENT: Final = b"\x38\x01"  # WatchResponse.fragment = 7, true
+# Maximum size of a response without events: header (46 bytes), watch ID (11), fragment flag (2), rounded up.
+_ENVELOPE_BYTES_MAX: Final = 64
+
+
+class Watch(Service):
+    """Handles the Watch RPC."""
+
+    def __init__(self, member: MemberView) -> None:
+        super().__init__(member)  # mypyc leaks instances that inherit `__init__`
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        return [Method("/etcdserverpb.Watch/Watch", Kind.BIDI_STREAM, self.watch)]
+
+    def watch(self, call: Call, data: bytes) -> None:
+        """Serve one stream of watches."""
+        WatchStream(self._member, self.header, call).start()
+
+
+class WatchStream:
+    """One Watch stream with its watches. It receives their events from the watch hub.
+
+    A half-close by the client does not end the stream.
+    """
+
+    def __init__(self, member: MemberView, header: Callable[[int], bytes], call: Call) -> None:
+        self._member = member
+        self._hub = member.state.hub
+        self._clock = member.clock
+        self._times = member.metrics.watching
+        self._header = header
+        self._call = call
+        self._watchers: dict[int, Watcher] = {}
+        self._next_id = 0
+        self._progress_requests = 0
+        self._is_reading = True
+        self._shared = call.client.shared
+        self._has_refused = False
+        self._awaits_memory = self._has_waited = False
+        self._is_open = False
+        self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
+
+    def start(self) -> None:
+        """Register with the hub and receive requests."""
+        self._is_open = True
+        self._hub.open_stream(self)
+        self._call.on_message = self._on_message
+        self._call.on_cancel = self._close
+        self._call.on_writable = self._on_writable
+
+    # Client requests.
+
+    def _on_message(self, data: bytes) -> None:
+        try:
+            request = decode_request(WatchRequest, data)
+        except FAULTS as error:
+            self._close()
+            self._call.fail(to_rpc_error(error, in_stream=True))
+            return
+        match request.WhichOneof("request_union"):
+            case "create_request":
+                self._create(request.create_request)
+            case "cancel_request":
+                self._cancel(request.cancel_request.watch_id)
+            case "progress_request":
+                self._send_progress()
+            case _:
+                pass
+        pending_max = WRITABLE_BYTES if self._shared.is_short else PENDING_BYTES_MAX
+        if self._is_reading and self._call.pending_bytes > pending_max:
+            self._is_reading = False
+            self._call.pause_reading()
+
+    def _create(self, request: WatchCreateRequest) -> None:
+        if request.start_revision < 0:
+            self._reject(NEGATIVE_START)
+            return
+        if self._member.state.auth.is_enabled:
+            reason = self._permission_error(request)
+            if reason:
+                self._reject(reason)
+                return
+        watch_id = request.watch_id or self._free_id()
+        try:
+            # As in etcd, an empty range is reported before a duplicate ID, and does not consume a watch ID.
+            watcher = self._hub.watch(
+                request.key,
+                request.range_end,
+                request.start_revision,
+                watch_id=watch_id,
+                sink=self,
+                prev_kv=request.prev_kv,
+                filters=request.filters,
+                fragment=request.fragment,
+                progress_notify=request.progress_notify,
+            )
+        except EmptyWatchRange:
+            self._reject(EMPTY_RANGE)
+            return
+        if watch_id in self._watchers:
+            self._hub.cancel(watcher)
+            self._reject(DUPLICATE_ID)
+            return
+        if not request.watch_id:
+            self._next_id = watch_id + 1
+        self._watchers[watch_id] = watcher
+        self._send_created(WatchResponse(watch_id=watch_id, created=True))
+
+    def _permission_error(self, request: WatchCreateRequest) -> str:
+        """Return etcd's error text if the user may not read the whole range, otherwise an empty string.
+
+        Permissions are checked only here: a later change does not end a watch.
+        """
+        try:
+            info = auth_info(self._member, self._call)
+            # An empty key means the smallest key. Pass `range_end` exactly as the client sent it: an
+            # open-ended range must not be checked as a single key (CVE-2026-73499).
+            self._member.state.auth.check_read(info, request.key or b"\0", request.range_end)
+        except (InvalidAuthToken, AuthOldRevision, UserEmpty) as error:
+            return str(to_rpc_error(error))
+        except AuthError:
+            return str(to_rpc_error(PermissionDenied()))
+        return ""
+
+    def _free_id(self) -> int:
+        free = self._next_id
+        while free in self._watchers:
+            free += 1
+        return free
+
+    def _reject(self, reason: str) -> None:
+        self._send_created(
+            WatchResponse(watch_id=INVALID_WATCH_ID, created=True, canceled=True, cancel_reason=reason)
+        )
+
+    def _cancel(self, watch_id: int) -> None:
+        watcher = self._watchers.pop(watch_id, None)
+        if watcher is not None:
+            self._hub.cancel(watcher)
+            self._send(WatchResponse(watch_id=watch_id, canceled=True), self._hub.revision)
+
+    def _send_progress(self) -> None:
+        self._progress_requests += 1
+        if self._progress_requests == 1:
+            self._hub.request_progress(self._watchers.values(), self._answer_progress)
+
+    def _answer_progress(self, revision: int | None) -> None:
+        """Answer a progress request. Requests that arrived in the meantime share one further response."""
+        has_more, self._progress_requests = self._progress_requests > 1, 0
+        if revision is not None:
+            self._send_revision(WatchResponse(watch_id=INVALID_WATCH_ID), revision)
+        if has_more:
+            self._send_progress()
+
+    def _send_created(self, response: WatchResponse) -> None:
+        """Respond to a create request."""
+        started = self._clock()
+        self._send(response, self._hub.revision)
+        self._times.controls_s.observe(self._clock() - started)
+
+    def _send_revision(self, response: WatchResponse, revision: int) -> None:
+        """Send a response without events, with the revision that the watcher has reached."""
+        started = self._clock()
+        self._send(response, revision)
+        self._times.responded(self._clock() - started)
+
+    def _send(self, response: WatchResponse, revision: int) -> None:
+        self._call.send(self._header(revision) + response.SerializeToString())
+
+    # Callbacks from the watch hub.
+
+    def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
+        """Send events in one response, or return False while the client is slow or memory is short."""
+        call = self._call
+        if call.pending_bytes > PENDING_BYTES_MAX:
+            self._has_refused = True
+            return False
+        shared = self._shared
+        if shared.memory.used >= shared.short_bytes and not self._has_memory(events):
+            return False
+        watch_id = watcher.watch_id
+        response = events.response_cache.get(watch_id)
+        if response is None:
+            prefix = self._prefix(watch_id, revision)
+            if events.size > COPIED_BYTES_MAX:
+                self._send_large(watcher, prefix, events)
+                return True
+            response = events.response_cache[watch_id] = prefix + events.data
+        call.send(response)
+        return True
+
+    def _has_memory(self, events: EncodedEvents) -> bool:
+        """Return whether the events fit in the memory budget. If not, arrange to resume delivery later."""
+        call, size = self._call, events.size
+        if size > COPIED_BYTES_MAX:
+            size = call.memory_of(size, events.largest_part)
+        has_waited, self._has_waited = self._has_waited, False
+        if call.client.has_room(Need.MESSAGE, size, has_waited):
+            return True
+        self._hub.hold_back(self)
+        if not self._awaits_memory:
+            self._awaits_memory = True
+            call.client.wait(call, Need.MESSAGE, size, self._resume_with_memory)
+        return False
+
+    def _resume_with_memory(self) -> None:
+        self._awaits_memory, self._has_waited = False, True
+        self._hub.resume(self)
+
+    def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:
+        """Send events without copying them for each watcher."""
+        if watcher.fragment and events.size + _ENVELOPE_BYTES_MAX >= self._fragment_bytes:
+            for parts in fragments(prefix, events.fields, self._fragment_bytes):
+                self._call.send_parts(parts)
+        elif events.size > JOINED_BYTES_MAX:
+            self._call.send_parts([prefix, *events.fields])
+        else:
+            self._call.send_parts([prefix, events.data])
+
+    def compacted(self, watcher: Watcher, compact_revision: int) -> None:
+        """End a watch whose next revision was compacted. Its id stays in use until the client cancels it."""
+        response = WatchResponse(watch_id=watcher.watch_id, canceled=True, compact_revision=compact_revision)
+        self._send_revision(response, 0)
+
+    def progress(self, watcher: Watcher, revision: int) -> None:
+        """Send a progress notification."""
+        self._send_revision(WatchResponse(watch_id=watcher.watch_id), revision)
+
+    def _prefix(self, watch_id: int, revision: int) -> bytes:
+        header = self._header(revision)
+        return header + _WATCH_ID + encode_varint(watch_id) if watch_id else header
+
+    # Callbacks from the transport.
+
+    def _on_writable(self) -> None:
+        if not self._is_reading:
+            self._is_reading = True
+            self._call.resume_reading()
+        if self._has_refused:
+            self._has_refused = False
+            self._hub.resume(self)
+
+    def _close(self) -> None:
+        if self._is_open:
+            self._is_open = False
+            self._hub.close_stream(self)
+        watchers, self._watchers = self._watchers, {}
+        for watcher in watchers.values():
+            self._hub.cancel(watcher)
+
+
+def fragments(prefix: bytes, events: Iterable[bytes], bytes_max: int) -> Iterator[list[bytes]]:
+    """Split encoded events into responses smaller than `bytes_max`, and yield each as a list of parts.
+
+    Every response starts with `prefix` and has at least one event. All but the last are marked as fragments.
+    """
+    fields: list[bytes] = []
+    size = len(prefix) + len(_FRAGMENT)
+    for field in events:
+        if fields and size + len(field) >= bytes_max:
+            yield [prefix, _FRAGMENT, *fields]
+            fields = []
+            size = len(prefix) + len(_FRAGMENT)
+        fields.append(field)
+        size += len(field)
+    yield [prefix, *fields]

@@ -1,0 +1,205 @@
+"""Routes v2 API requests and implements `/v2/keys`. Sibling modules implement the other endpoints.
+
+Writes and quorum reads go through Raft; other reads use the local store. For a `wait` request, the response
+headers are sent immediately, and the event follows when it happens.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
+from etcdpy.api.v2.http import key_requests
+from etcdpy.api.v2.http.members import V2Members
+from etcdpy.api.v2.http.statistics import V2Stats
+from etcdpy.api.v2.store import KEYS_ROOT, Action, Event, StoreFault, V2Error
+from etcdpy.api.v2.store.errors import MESSAGES, Code
+from etcdpy.net.http1.messages import BodyTooLarge, Response
+from etcdpy.net.http1.responses import JSON, method_not_allowed
+from etcdpy.state.cluster.member import go_json
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.v2.http.key_requests import KeysRequest
+    from etcdpy.api.v2.raft_statistics import Statistics
+    from etcdpy.api.v2.store import Watcher
+    from etcdpy.net.http1.messages import Handler, Request
+    from etcdpy.proto import etcdserver_pb2
+    from etcdpy.server.proposals import Result
+
+# A path that ends with a slash also matches all paths below it.
+PATHS = ("/v2/keys", "/v2/keys/", "/v2/members", "/v2/members/", "/v2/machines", "/v2/stats/")
+METHODS = ("HEAD", "GET", "PUT", "POST", "DELETE")
+FORM = "application/x-www-form-urlencoded"
+
+HTTP_STATUS = {
+    Code.KEY_NOT_FOUND: 404,
+    Code.NOT_FILE: 403,
+    Code.DIRECTORY_NOT_EMPTY: 403,
+    Code.UNAUTHORIZED: 401,
+    Code.TEST_FAILED: 412,
+    Code.NODE_EXISTS: 412,
+    Code.RAFT_INTERNAL: 500,
+}
+# Store or proposal errors that have no v2 error code.
+_OTHER_ERRORS: tuple[type[Exception], ...] = (StoreFault, *FAULTS)
+_WITHOUT_VALUE = frozenset((Action.SET, Action.CREATE, Action.UPDATE, Action.COMPARE_AND_SWAP))
+
+
+class V2Api:
+    """Serves requests below `/v2/`."""
+
+    def __init__(self, member: MemberView, statistics: Statistics) -> None:
+        self._member = member
+        self._members = V2Members(member)
+        self._stats = V2Stats(member, statistics)
+
+    def routes(self) -> dict[str, Handler]:
+        """Return the handlers by path."""
+        return dict.fromkeys(PATHS, self._handle)
+
+    async def _handle(self, request: Request) -> Response | None:
+        path = request.path
+        if path == key_requests.PREFIX or path.startswith(key_requests.PREFIX + "/"):
+            return await self._handle_keys(request)
+        if path.startswith("/v2/members") or path == "/v2/machines":
+            return await self._members.handle(request, path)
+        return self._stats.handle(request, path)
+
+    async def _handle_keys(self, request: Request) -> Response | None:
+        if request.method not in METHODS:
+            return method_not_allowed(",".join(METHODS))
+        store = store_of(self._member.state)
+        try:
+            parsed = key_requests.parse(
+                request.method,
+                request.raw_path,
+                request.query_string,
+                await _read_form(request),
+                store.now_ns,
+            )
+            if parsed.wait and not parsed.quorum:
+                await self._send_events(request, parsed)
+                return None
+            return self._event_response(await self._execute(parsed), parsed)
+        except V2Error as error:
+            return self._error_response(error)
+        except _OTHER_ERRORS as error:
+            return self._error_response(V2Error(Code.RAFT_INTERNAL, to_rpc_error(error).message))
+
+    async def _execute(self, parsed: KeysRequest) -> Event:
+        request = parsed.request
+        if request.Method == "HEAD" or (request.Method == "GET" and not parsed.quorum):
+            return store_of(self._member.state).get(
+                request.Path, recursive=request.Recursive, is_sorted=request.Sorted
+            )
+        if request.Method == "GET":
+            request.Method = "QGET"
+        result = await propose(self._member, request)
+        if result.error is not None:
+            try:
+                raise result.error
+            finally:
+                del result  # break the cycle: the traceback refers to this frame
+        assert isinstance(result, V2Result), result
+        assert result.event is not None, f"{request.Method} without an event"
+        return result.event
+
+    def _headers(self, index: int) -> dict[str, str]:
+        return {
+            "X-Etcd-Cluster-Id": f"{self._member.cluster_id:x}",
+            "X-Etcd-Index": str(index),
+            "X-Raft-Index": str(self._member.commit_index),
+            "X-Raft-Term": str(self._member.raft_term),
+        }
+
+    def _event_response(self, event: Event, parsed: KeysRequest) -> Response:
+        body = event_json(event, without_value=parsed.no_value and event.action in _WITHOUT_VALUE)
+        status = 201 if event.is_created else 200
+        return Response(status, body, JSON, self._headers(event.etcd_index))
+
+    def _error_response(self, error: V2Error) -> Response:
+        fields: dict[str, object] = {"errorCode": int(error.code), "message": MESSAGES[error.code]}
+        cause = error.cause.removeprefix(KEYS_ROOT)
+        if cause:
+            fields["cause"] = cause
+        fields["index"] = error.index
+        headers = {
+            "X-Etcd-Cluster-Id": f"{self._member.cluster_id:x}",
+            "X-Etcd-Index": str(error.index),
+        }
+        status = HTTP_STATUS.get(error.code, 400)
+        return Response(status, go_json(fields) + b"\n", JSON, headers)
+
+    # Watches (`wait=true`).
+
+    async def _send_events(self, request: Request, parsed: KeysRequest) -> None:
+        wanted = parsed.request
+        watcher = store_of(self._member.state).watch(
+            wanted.Path, recursive=wanted.Recursive, stream=parsed.stream, since_index=parsed.since_index
+        )
+        has_events = asyncio.Event()
+        watcher.on_event = has_events.set
+
+        def stop() -> None:
+            watcher.remove()
+            has_events.set()
+
+        # HTTP/1.1 cannot distinguish a half-close from a disconnect.
+        request.on_half_close = stop
+        try:
+            await request.start_response({"Content-Type": JSON, **self._headers(watcher.start_index)})
+            await _write_events(request, watcher, has_events)
+        finally:
+            watcher.remove()
+
+
+async def _write_events(request: Request, watcher: Watcher, has_events: asyncio.Event) -> None:
+    while True:
+        while watcher.events:
+            await request.write(event_json(watcher.events.popleft()))
+            if not watcher.stream:
+                return
+        if watcher.is_removed:
+            return
+        has_events.clear()
+        await has_events.wait()
+
+
+async def propose(member: MemberView, request: etcdserver_pb2.Request) -> Result:
+    """Propose a request and return its result."""
+    applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+
+    def done(result: Result) -> None:
+        if not applied.done():
+            applied.set_result(result)
+
+    member.propose_entry(lambda request_id: encode_entry(request, request_id), done)
+    return await applied
+
+
+async def _read_form(request: Request) -> str:
+    """Return the body if it is a form, otherwise an empty string."""
+    if request.method not in ("PUT", "POST") or _media_type(request) != FORM:
+        return ""
+    try:
+        body = await request.body.read(key_requests.FORM_BYTES_MAX)
+    except BodyTooLarge:
+        raise V2Error(Code.INVALID_FORM, "http: POST too large") from None
+    return body.decode("utf-8", "replace")
+
+
+def _media_type(request: Request) -> str:
+    return request.headers.get("content-type", "").partition(";")[0].strip().lower()
+
+
+def event_json(event: Event, *, without_value: bool = False) -> bytes:
+    """Return an event as JSON, with paths relative to the root of the clients' keys."""
+    fields: dict[str, object] = {"action": event.action.value}
+    if not without_value:
+        fields["node"] = event.node.fields(KEYS_ROOT)
+        if event.prev_node is not None:
+            fields["prevNode"] = event.prev_node.fields(KEYS_ROOT)
+    return go_json(fields) + b"\n"

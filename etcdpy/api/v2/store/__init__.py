@@ -1,0 +1,35 @@
+"""The store behind etcd's v2 API: an in-memory tree of keys with TTLs, a short history and watchers.
+
+The tree is part of the replicated state. It is also written row by row to a backend bucket, so that it stays
+consistent with the rest of the state. Raft snapshots contain it as JSON in etcd's format.
+
+Membership changes also increment the store's index, because etcd keeps its members in this store and the
+index must be the same on all members.
+"""
+
+from etcdpy.api.v2.store.dump import dump, import_dump
+from etcdpy.api.v2.store.errors import StoreFault, V2Error
+from etcdpy.api.v2.store.events import Action, Event, NodeView, format_time
+from etcdpy.api.v2.store.requests import KEYS_ROOT, Get, apply_request
+from etcdpy.api.v2.store.rows import CorruptRows, Rows
+from etcdpy.api.v2.store.store import Store
+from etcdpy.api.v2.store.watchers import Watcher, Watchers
+
+__all__ = [
+    "KEYS_ROOT",
+    "Action",
+    "CorruptRows",
+    "Event",
+    "Get",
+    "NodeView",
+    "Rows",
+    "Store",
+    "StoreFault",
+    "V2Error",
+    "Watcher",
+    "Watchers",
+    "apply_request",
+    "dump",
+    "format_time",
+    "import_dump",
+]

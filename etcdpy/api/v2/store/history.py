@@ -1,0 +1,75 @@
+"""The last thousand events of the v2 store, for watchers that start at a past index.
+
+Each index of the store has exactly one event, so the position of an index in the history can be computed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from etcdpy.api.v2.store.errors import Code, V2Error
+from etcdpy.api.v2.store.events import Action
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from etcdpy.api.v2.store.events import Event
+
+CAPACITY = 1000
+
+
+class History:
+    """A ring buffer of events in the order of their indexes."""
+
+    def __init__(self, events: Iterable[Event] = ()) -> None:
+        self._events: deque[Event] = deque(events, maxlen=CAPACITY)
+
+    def __iter__(self) -> Iterator[Event]:
+        return iter(self._events)
+
+    def __len__(self) -> int:
+        return len(self._events)
+
+    @property
+    def start_index(self) -> int:
+        """Index of the oldest event, 0 if the history is empty."""
+        return self._events[0].index if self._events else 0
+
+    @property
+    def last_index(self) -> int:
+        """Index of the newest event, 0 if the history is empty."""
+        return self._events[-1].index if self._events else 0
+
+    def add(self, event: Event) -> Event | None:
+        dropped = self._events[0] if len(self._events) == CAPACITY else None
+        self._events.append(event)
+        return dropped
+
+    def scan(self, key: str, recursive: bool, index: int) -> Event | None:
+        """Return the first event at or after `index` that a watcher of `key` would receive.
+
+        Raises:
+            V2Error: the history starts after `index`.
+        """
+        if index < self.start_index:
+            cause = f"the requested history has been cleared [{self.start_index}/{index}]"
+            raise V2Error(Code.EVENT_INDEX_CLEARED, cause)
+        if index > self.last_index:
+            return None
+        prefix = key if key.endswith("/") else key + "/"
+        for event in islice(self._events, index - self.start_index, None):
+            if not event.is_refresh and _matches(event, key, prefix if recursive else None):
+                return event
+        return None
+
+
+def _matches(event: Event, key: str, prefix: str | None) -> bool:
+    if event.node.key == key or (prefix is not None and event.node.key.startswith(prefix)):
+        return True
+    is_deleted = event.action in (Action.DELETE, Action.EXPIRE)
+    prev_node = event.prev_node
+    # Deleting a directory notifies the watchers of all keys in it. Like etcd, this uses a plain prefix match,
+    # so `/ab` counts as being inside `/a`.
+    return is_deleted and prev_node is not None and prev_node.is_dir and key.startswith(prev_node.key)

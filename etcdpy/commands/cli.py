@@ -1,0 +1,180 @@
+"""The `etcdpy` command: reads flags, environment and config file, runs the member, returns the exit code.
+
+The exit codes match etcd's: 0 for help and version, 2 for an invalid command line, 1 for invalid settings.
+`etcdpy.embed` runs the member; it is imported lazily to keep `--help` and `--version` fast. `etcdpy gateway`
+and `etcdpy grpc-proxy` are implemented in `etcdpy.commands.proxy`.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import socket
+import sys
+from typing import TYPE_CHECKING
+
+from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
+
+if not is_unix():
+    raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
+
+from etcdpy.config import help as config_help
+from etcdpy.config import validation as config_rules
+from etcdpy.config.logs.line_queue import flush_all
+from etcdpy.config.logs.logger import Level, Logger, open_logger
+from etcdpy.config.logs.outputs import BadLogSetting
+from etcdpy.config.sources import (
+    CHECK_CONFIG,
+    DeferredLog,
+    HelpRequested,
+    ShadowedVariable,
+    UsageError,
+    VersionRequested,
+    hide_secrets,
+    load,
+    parse_arguments,
+)
+from etcdpy.config.value_types import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.config.settings import Config
+
+EXIT_OK, EXIT_BAD_SETTINGS, EXIT_USAGE = 0, 1, 2
+SUBCOMMANDS = ("gateway", "grpc-proxy")
+
+
+def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
+    """Run the command with `argv` (without the program name) and return its exit code.
+
+    Args:
+        root_password: if set, a new cluster starts with authentication enabled and this root password.
+    """
+    try:
+        return run_command(list(sys.argv[1:] if argv is None else argv), root_password)
+    finally:
+        flush_all()
+
+
+def run_command(arguments: list[str], root_password: str) -> int:
+    if arguments and arguments[0] in SUBCOMMANDS:
+        return run_proxy(arguments[0], arguments[1:])
+    messages: list[DeferredLog] = []
+    is_check = False
+    try:
+        is_check = parse_arguments(arguments).get(CHECK_CONFIG, False)
+        config = load(arguments, os.environ, messages, default_host)
+        if is_check:
+            return check_config(config, messages)
+        log = open_log(config)
+    except UsageError as error:
+        lines = (str(error), error.hint, config_help.USAGE)
+        return exit_with_message("\n".join(filter(None, lines)), EXIT_USAGE)
+    except HelpRequested:
+        sys.stdout.write(config_help.help_text() + "\n")
+        return exit_with_message(config_help.USAGE, EXIT_OK)
+    except VersionRequested:
+        sys.stdout.write(config_help.version_text() + "\n")
+        return EXIT_OK
+    except ConfigError as error:
+        if is_check:
+            return check_config(error, messages)
+        return reject_settings(open_logger(), arguments, messages, error)
+    # Imported here because `logging` is slow to import.
+    from etcdpy.server.exception_handler import capture_python_logs
+
+    capture_python_logs(log)
+    try:
+        config_rules.check(config)
+    except ConfigError as error:
+        return reject_settings(log, arguments, messages, error)
+    log_start(log, arguments, messages)
+    for message, fields in config_rules.find_warnings(config):
+        log.warn(message, **fields)
+    gc.disable()  # GC during imports adds 10 % to their time and frees nothing; `embed.run` re-enables it
+    silence_grpc()
+    from etcdpy import embed
+
+    return embed.run(config, log, root_password)
+
+
+def run_proxy(name: str, arguments: Sequence[str]) -> int:
+    """Run one of the `SUBCOMMANDS` and return its exit code."""
+    if name == "gateway":
+        from etcdpy.commands.proxy import gateway
+
+        return gateway.main(arguments)
+    silence_grpc()
+    from etcdpy.commands.proxy import grpc_proxy
+
+    return grpc_proxy.main(arguments)
+
+
+def silence_grpc() -> None:
+    """Turn off grpcio's own log, unless the user has configured it. Call this before importing `grpc`.
+
+    Its threads write directly to standard error. If that blocks, a failed handshake is never retried.
+    """
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+
+
+def check_config(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> int:
+    """Run `--check-config` and return its exit code."""
+    from etcdpy.commands.config_check import report
+
+    return EXIT_OK if report(settings, messages) else EXIT_BAD_SETTINGS
+
+
+def exit_with_message(text: str, code: int) -> int:
+    sys.stderr.write(text + "\n")
+    return code
+
+
+def open_log(config: Config) -> Logger:
+    from etcdpy.foundation.memory import save_address_space  # slow to import
+
+    save_address_space()  # must run before the first thread (the log writer) starts
+    try:
+        return Logger.from_config(config)
+    except BadLogSetting as error:
+        raise ConfigError(str(error)) from error
+
+
+def log_start(log: Logger, arguments: Sequence[str], messages: Sequence[DeferredLog]) -> None:
+    """Log the messages collected while loading the settings, then the command line."""
+    writers = {"info": log.info, "warn": log.warn}
+    for message in messages:
+        writers[message.level](message.message, **message.fields)
+    log.info("Running: ", args=[sys.argv[0], *hide_secrets(arguments)])
+
+
+def reject_settings(
+    log: Logger, arguments: Sequence[str], messages: Sequence[DeferredLog], error: ConfigError
+) -> int:
+    """Log why the member cannot start and return the exit code."""
+    if not log.is_enabled_for(Level.WARN):
+        log = open_logger()
+    log_start(log, arguments, messages)
+    if isinstance(error, ShadowedVariable):
+        log.fatal(str(error), environment_variable=error.variable)
+    log.warn("failed to verify flags", **error.fields)
+    if isinstance(error, config_rules.UnsetAdvertiseClientUrls):
+        log.warn("advertise client URLs are not set", error=str(error))
+    return EXIT_BAD_SETTINGS
+
+
+def default_host() -> str | None:
+    """Return the local IPv4 address of the default route, or None if there is none. Sends no packets."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            # Connecting a UDP socket only consults the routing table. The address is in TEST-NET-1.
+            probe.connect(("192.0.2.1", 9))
+            host: str = probe.getsockname()[0]
+        except OSError:
+            return None
+    return host
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,95 @@
+"""Formats help pages (usage, subcommands and flags) like Go's cobra library."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.parser import Command, Flag, Seconds, help_command, help_flag
+from etcdpy.foundation.durations import duration_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+__all__ = ["flag_lines", "help_text", "usage_text"]
+
+
+def help_text(root: Command, command: Command) -> str:
+    """Return the help page of a command: its description and its usage."""
+    return f"{(command.long or command.short).rstrip()}\n\n{usage_text(root, command)}"
+
+
+def usage_text(root: Command, command: Command) -> str:
+    """Return the usage of a command: its arguments, subcommands and flags."""
+    lines = ["Usage:", f"  {command.usage or f'{command.path} [command]'}"]
+    if command.example:
+        lines += ["", "Examples:", command.example]
+    lines += _subcommand_lines(root, command)
+    own = () if command.has_hidden_flags else (*command.flags, help_flag(command))
+    inherited = [flag for group in _groups_with_visible_flags(root, command) for flag in group.flags]
+    for title, flags in (("Flags:", own), ("Global Flags:", inherited)):
+        if flags:
+            lines += ["", title, *flag_lines(flags)]
+    if command.commands:
+        lines += ["", f'Use "{command.path} [command] --help" for more information about a command.']
+    return "\n".join(lines) + "\n"
+
+
+def _subcommand_lines(root: Command, command: Command) -> list[str]:
+    listed = list(command.commands)
+    if not listed:
+        return []
+    if command is root:
+        listed.append(help_command(root))
+    width = max(11, *(len(child.name) for child in listed))
+    lines: list[str] = []
+    for title in command.titles or ("",):
+        lines += ["", title or "Available Commands:"]
+        lines += [
+            f"  {child.name:{width}} {child.short}"
+            for child in sorted(listed, key=_name_of)
+            if child.title == title
+        ]
+    return lines
+
+
+def _groups_with_visible_flags(root: Command, command: Command) -> Iterator[Command]:
+    """Yield the parent groups whose flags appear on a command's help page, innermost first."""
+    above = [root]
+    for name in command.parents[1:]:
+        child = above[-1].child(name)
+        assert child is not None, f"{command.path}: {above[-1].path} has no {name}"
+        above.append(child)
+    for group in reversed(above):
+        if group is not command and not group.has_hidden_flags:
+            yield group
+
+
+def _name_of(item: Command | Flag) -> str:
+    return item.name
+
+
+def flag_lines(flags: Sequence[Flag]) -> list[str]:
+    """Return one line for each flag, sorted by name."""
+    labels = []
+    ordered = sorted(flags, key=_name_of)
+    for flag in ordered:
+        label = flag.label if flag.short else f"    {flag.label}"
+        labels.append(f"  {label} {flag.type_name}".rstrip())
+    width = max(map(len, labels))
+    return [f"{label:{width}}   {_description(flag)}" for label, flag in zip(labels, ordered, strict=True)]
+
+
+def _description(flag: Flag) -> str:
+    """Return the help text of a flag, followed by its default unless that is zero or empty."""
+    if not flag.default:
+        return flag.help
+    match flag.default:
+        case str():
+            default = f'"{flag.default}"'
+        case tuple():
+            default = f"[{','.join(flag.default)}]"
+        case Seconds():
+            default = duration_text(flag.default)
+        case _:
+            default = str(flag.default).lower()
+    return f"{flag.help} (default {default})"

@@ -1,0 +1,375 @@
+"""A command-line parser with nested commands and long and short flags, compatible with etcdctl and etcdutl.
+
+Those programs use the Go libraries cobra and pflag. Users and scripts rely on their error messages, so this
+parser accepts the same syntax and reports the same errors. `Command` and `Flag` describe a program; `parse`
+returns the command to run with its arguments and options.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.go_text import parse_int, parse_uint
+from etcdpy.foundation.durations import parse_duration
+from etcdpy.foundation.text_input import parse_bool, split_list
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+__all__ = [
+    "Command",
+    "Flag",
+    "HelpRequested",
+    "Invocation",
+    "Options",
+    "Seconds",
+    "UsageError",
+    "help_command",
+    "help_flag",
+    "parse",
+    "parse_flags",
+]
+
+SUGGESTION_DISTANCE_MAX: Final = 2
+
+
+class Seconds(float):
+    """A duration. On the command line it is written in Go's notation: `5s`, `1m30s`."""
+
+
+Value = str | int | bool | Seconds | tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Flag:
+    """A command-line flag.
+
+    The type of `default` determines the flag's type. A tuple means a repeatable, comma-separated list.
+    """
+
+    name: str
+    default: Value
+    help: str
+    short: str = ""
+    required: bool = False
+    unsigned: bool = False
+
+    @property
+    def label(self) -> str:
+        return f"-{self.short}, --{self.name}" if self.short else f"--{self.name}"
+
+    @property
+    def type_name(self) -> str:
+        """The name of the flag's type on help pages."""
+        match self.default:
+            case bool():
+                return ""
+            case int():
+                return "uint" if self.unsigned else "int"
+            case Seconds():
+                return "duration"
+            case str():
+                return "string"
+            case _:
+                return "strings"
+
+    def parse(self, text: str) -> Value:
+        """Convert the text of the flag to its value. Raises ValueError with the message of Go's parser."""
+        match self.default:
+            case bool():
+                return parse_bool(text)
+            case int():
+                return parse_uint(text, 0) if self.unsigned else parse_int(text, 0)
+            case Seconds():
+                return Seconds(parse_duration(text))
+            case str():
+                return text
+            case _:
+                return split_list(text)
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The values of a command's flags, with typed accessors.
+
+    Attributes:
+        given: names of the flags that are on the command line; the others have their defaults.
+        argv: the whole command line.
+    """
+
+    values: Mapping[str, Value]
+    given: frozenset[str] = frozenset()
+    argv: tuple[str, ...] = ()
+
+    def text(self, name: str) -> str:
+        value = self.values[name]
+        assert isinstance(value, str), f"--{name} is {value!r}"
+        return value
+
+    def texts(self, name: str) -> tuple[str, ...]:
+        value = self.values[name]
+        assert isinstance(value, tuple), f"--{name} is {value!r}"
+        return value
+
+    def number(self, name: str) -> int:
+        value = self.values[name]
+        assert isinstance(value, int), f"--{name} is {value!r}"
+        return value
+
+    def seconds(self, name: str) -> float:
+        value = self.values[name]
+        assert isinstance(value, Seconds), f"--{name} is {value!r}"
+        return value
+
+    def is_set(self, name: str) -> bool:
+        value = self.values[name]
+        assert isinstance(value, bool), f"--{name} is {value!r}"
+        return value
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A command that runs a function, or a group of subcommands.
+
+    Attributes:
+        short: description in the list of commands.
+        long: description on the command's own help page; by default `short`.
+        example: text of the "Examples" section on the help page.
+        usage: usage line with the full path of the command.
+        parents: names of the program and of the groups above the command.
+        title: section of the parent's help page that lists the command.
+        titles: sections of the command's own help page, in order.
+        has_hidden_flags: whether help pages omit the command's flags.
+        is_addition: whether only etcdpy has the command. An abbreviation prefers etcd's commands.
+    """
+
+    name: str
+    short: str
+    usage: str = ""
+    flags: tuple[Flag, ...] = ()
+    commands: tuple[Command, ...] = ()
+    run: Callable[[Sequence[str], Options], None] | None = None
+    parents: tuple[str, ...] = field(default=())
+    long: str = ""
+    example: str = ""
+    title: str = ""
+    titles: tuple[str, ...] = ()
+    has_hidden_flags: bool = False
+    is_addition: bool = False
+
+    @property
+    def path(self) -> str:
+        return " ".join((*self.parents, self.name))
+
+    def child(self, name: str, *, by_prefix: bool = False) -> Command | None:
+        """Return the subcommand of this name. `by_prefix` also accepts an unambiguous abbreviation."""
+        for command in self.commands:
+            if command.name == name:
+                return command
+        matches = [command for command in self.commands if by_prefix and command.name.startswith(name)]
+        matches = [command for command in matches if not command.is_addition] or matches
+        return matches[0] if len(matches) == 1 else None
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """A parsed command line: the command to run, its arguments and its options."""
+
+    command: Command
+    arguments: tuple[str, ...]
+    options: Options
+
+
+class HelpRequested(Exception):
+    """The command line requests the help page of a command."""
+
+    def __init__(self, command: Command) -> None:
+        super().__init__(command.path)
+        self.command = command
+
+
+class UsageError(Exception):
+    """The command line is invalid.
+
+    The program prints the usage of `command` below the message, or `hint` if `command` is None.
+    """
+
+    def __init__(self, text: str, command: Command | None, *, hint: str = "") -> None:
+        super().__init__(text)
+        self.command = command
+        self.hint = hint
+
+
+def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Invocation:
+    """Find the command and parse its flags. The flags of a group may appear anywhere on the command line.
+
+    Args:
+        by_prefix: accept unambiguous abbreviations of command names.
+
+    Raises:
+        HelpRequested: print a help page instead.
+        UsageError: the command line is invalid.
+    """
+    path, rest = _find_command(root, list(argv), by_prefix=by_prefix)
+    command = path[-1]
+    inherited = [flag for group in path[:-1] for flag in group.flags]
+    flags = (*command.flags, *inherited, help_flag(command))
+    try:
+        arguments, options = parse_flags(flags, rest)
+    except ValueError as error:
+        raise UsageError(str(error), command) from None
+    if options.is_set("help"):
+        raise HelpRequested(command)
+    if command.run is None:
+        if command is root and arguments:
+            hint = f"Run '{root.name} --help' for usage."
+            text = f'unknown command "{arguments[0]}" for "{root.name}"'
+            raise UsageError(text + _suggestions(root, arguments[0]), None, hint=hint)
+        raise HelpRequested(command)
+    missing = [f'"{flag.name}"' for flag in command.flags if flag.required and flag.name not in options.given]
+    if missing:
+        raise UsageError(f"required flag(s) {', '.join(missing)} not set", command)
+    return Invocation(command, tuple(arguments), Options(options.values, options.given, tuple(argv)))
+
+
+def parse_flags(flags: Sequence[Flag], argv: Sequence[str]) -> tuple[list[str], Options]:
+    """Return the positional arguments and the values of all flags. Raises ValueError."""
+    values = {flag.name: flag.default for flag in flags}
+    given: set[str] = set()
+    arguments: list[str] = []
+    remaining = list(argv[::-1])
+    while remaining:
+        word = remaining.pop()
+        if word == "--":
+            arguments += remaining[::-1]
+            break
+        if not word.startswith("-") or word == "-":
+            arguments.append(word)
+            continue
+        flag, text = _parse_flag(flags, word, remaining)
+        try:
+            value = flag.parse(text)
+        except ValueError as error:
+            raise ValueError(f'invalid argument "{text}" for "{flag.label}" flag: {error}') from None
+        previous = values[flag.name]
+        if isinstance(value, tuple) and isinstance(previous, tuple) and flag.name in given:
+            value = previous + value
+        values[flag.name] = value
+        given.add(flag.name)
+    return arguments, Options(values, frozenset(given))
+
+
+def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[list[Command], list[str]]:
+    """Return the chain of commands from the root to the selected one, and the remaining words."""
+    path = [root]
+    rest: list[str] = []
+    position = 0
+    while position < len(argv):
+        word = argv[position]
+        position += 1
+        if word == "--":
+            rest.append(word)
+            break
+        child = path[-1].child(word, by_prefix=by_prefix)
+        if word.startswith("-"):
+            rest.append(word)
+            if position < len(argv) and word in _flags_with_value(path):
+                rest.append(argv[position])
+                position += 1
+        elif child is not None:
+            path.append(child)
+        elif path == [root] and word == "help":
+            raise _result_of_help(root, argv[position:], by_prefix=by_prefix)
+        else:
+            rest.append(word)
+            break
+    return path, rest + argv[position:]
+
+
+def _flags_with_value(path: Sequence[Command]) -> set[str]:
+    """Return the long and short spellings of all flags that can take the next word as their value."""
+    flags = [flag for group in path for flag in group.flags if not isinstance(flag.default, bool)]
+    return {label for flag in flags for label in (f"--{flag.name}", f"-{flag.short}")}
+
+
+def _result_of_help(root: Command, words: list[str], *, by_prefix: bool) -> HelpRequested | UsageError:
+    """Return the exception for `help WORDS`. Words after the last command name are ignored."""
+    if words[:1] in (["help"], ["--help"], ["-h"]):
+        return HelpRequested(help_command(root))
+    command = root
+    for word in words:
+        child = command.child(word, by_prefix=by_prefix)
+        if child is None and command is root:
+            topics = " ".join(f"`{word}`" for word in words)
+            return UsageError(f"Unknown help topic [{topics}]", root)
+        if child is None:
+            break
+        command = child
+    return HelpRequested(command)
+
+
+def help_command(root: Command) -> Command:
+    """Return the built-in `help` command."""
+    return Command(
+        "help",
+        "Help about any command",
+        usage=f"{root.name} help [command] [flags]",
+        parents=(root.name,),
+        long="Help provides help for any command in the application.\n"
+        f"Simply type {root.name} help [path to command] for full details.",
+        title=root.titles[-1] if root.titles else "",
+    )
+
+
+def help_flag(command: Command) -> Flag:
+    """Return the built-in `--help` flag of a command."""
+    return Flag("help", False, f"help for {command.name}", short="h")
+
+
+def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple[Flag, str]:
+    """Return the flag in `word` and its unparsed value, which may be popped from `remaining`."""
+    if word.startswith("--"):
+        name, equals, value = word[2:].partition("=")
+        flag = next((flag for flag in flags if flag.name == name), None)
+        if flag is None:
+            raise ValueError(f"unknown flag: --{name}")
+        label = word
+    else:
+        name, value = word[1], word[2:].removeprefix("=")
+        equals = value
+        flag = next((flag for flag in flags if flag.short == name), None)
+        if flag is None:
+            raise ValueError(f"unknown shorthand flag: '{name}' in {word}")
+        if isinstance(flag.default, bool) and word[2:3] not in ("", "="):
+            remaining.append(f"-{word[2:]}")  # combined short flags, as in `-ab`
+            return flag, "true"
+        label = f"'{name}' in {word}"
+    if equals:
+        return flag, value
+    if isinstance(flag.default, bool):
+        return flag, "true"
+    if not remaining:
+        raise ValueError(f"flag needs an argument: {label}")
+    return flag, remaining.pop()
+
+
+def _suggestions(root: Command, typed: str) -> str:
+    """Return a "Did you mean this?" hint that lists similar command names, or an empty string."""
+    similar = [
+        command.name
+        for command in root.commands
+        if _edit_distance(typed.lower(), command.name.lower()) <= SUGGESTION_DISTANCE_MAX
+        or command.name.lower().startswith(typed.lower())
+    ]
+    return "\n\nDid you mean this?\n" + "".join(f"\t{name}\n" for name in similar) if similar else ""
+
+
+def _edit_distance(left: str, right: str) -> int:
+    """Return the Levenshtein distance between two strings."""
+    row = list(range(len(right) + 1))
+    for i, letter in enumerate(left, 1):
+        diagonal, row[0] = row[0], i
+        for j, other in enumerate(right, 1):
+            diagonal, row[j] = row[j], min(row[j] + 1, row[j - 1] + 1, diagonal + (letter != other))
+    return row[-1]

@@ -1,0 +1,48 @@
+"""Tables with box-drawing borders, as etcdctl and etcdutl print them for `--write-out=table`."""
+
+from __future__ import annotations
+
+import unicodedata
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.go_text import trim_space
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+__all__ = ["table_text"]
+
+
+def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Return a table with centred upper-case headings and right-aligned cells."""
+    headings = [heading.upper().replace("_", " ") for heading in headings]
+    rows = [[trim_space(cell) for cell in row] for row in rows]
+    widths = [max(map(_display_width, column)) for column in zip(headings, *rows, strict=True)]
+    lines = [_border("┌┬┐", widths), _line([_centre(*pair) for pair in zip(headings, widths, strict=True)])]
+    if rows:
+        lines.append(_border("├┼┤", widths))
+    for row in rows:
+        cells = zip(row, widths, strict=True)
+        lines.append(_line([" " * (width - _display_width(cell)) + cell for cell, width in cells]))
+    return "".join([*lines, _border("└┴┘", widths)])
+
+
+def _border(corners: str, widths: Sequence[int]) -> str:
+    return corners[0] + corners[1].join("─" * (width + 2) for width in widths) + corners[2] + "\n"
+
+
+def _line(cells: Sequence[str]) -> str:
+    return "│" + "│".join(f" {cell} " for cell in cells) + "│\n"
+
+
+def _centre(text: str, width: int) -> str:
+    gap = width - len(text)
+    left = gap // 2
+    return " " * left + text + " " * (gap - left)
+
+
+def _display_width(text: str) -> int:
+    """Return the number of terminal columns that the text occupies: wide characters take two."""
+    if text.isascii():
+        return len(text)
+    return sum(2 if unicodedata.east_asian_width(letter) in "WF" else 1 for letter in text)

@@ -1,0 +1,252 @@
+"""`etcdpy --check-config`: finds startup problems without writing files or using the network."""
+
+from __future__ import annotations
+
+import datetime
+import os
+import sys
+from dataclasses import dataclass, field
+from importlib.util import find_spec
+from itertools import combinations
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.config import validation
+from etcdpy.config.logs.logger import Logger, check_log_settings
+from etcdpy.config.logs.outputs import BadLogSetting, Rotation, is_file
+from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.redaction import hide_in_message
+from etcdpy.net.http1.listening import is_wildcard
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.chains import Usage, find_path
+from etcdpy.net.tls.contexts import ReloadingContext
+from etcdpy.net.tls.files import read_authorities, read_certificates, read_key_pair, refuse_flaw
+from etcdpy.net.tls.identity import has_name
+from etcdpy.net.tls.member_files import find_file_problems
+from etcdpy.net.tls.private_file import has_files_in_memory
+from etcdpy.net.tls.setups import client_port_setup, peer_setups
+from etcdpy.server import backup_settings
+from etcdpy.server.startup import bootstrap
+from etcdpy.state.cluster.bootstrap import (
+    BootstrapError,
+    check_advertised_urls,
+    check_duplicates,
+    check_local_name,
+)
+from etcdpy.state.cluster.urls import is_ip
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from etcdpy.config.settings import Config
+    from etcdpy.config.sources import DeferredLog
+    from etcdpy.state.cluster.urls import Url
+
+# Parent packages come first, because `find_spec` imports the parents of a module.
+TRACING_PACKAGES = ("opentelemetry", "opentelemetry.sdk", "opentelemetry.exporter")
+
+
+@dataclass(slots=True)
+class Findings:
+    """The warnings and errors of the report. Only errors prevent a member from starting."""
+
+    warnings: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
+
+
+def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
+    """Print the problems in the settings, or the error from loading them. Return whether they are valid."""
+    found = Findings([_line(one.message, one.fields) for one in messages if one.level == "warn"])
+    if isinstance(settings, ConfigError):
+        found.errors.append(_error_line(settings))
+    else:
+        _check(settings, found)
+    lines = [*(f"warning: {text}" for text in found.warnings), *(f"error: {text}" for text in found.errors)]
+    sys.stderr.write("".join(f"{line}\n" for line in lines))
+    sys.stdout.write(f"The configuration is {'not valid' if found.errors else 'valid'}.\n")
+    return not found.errors
+
+
+def _check(config: Config, found: Findings) -> None:
+    steps = (_check_flags, _check_log, _check_addresses, _check_directories, _check_backup, _check_cluster)
+    for step in (*steps, _check_tls):
+        try:
+            step(config, found)
+        except ConfigError as error:
+            found.errors.append(_error_line(error))
+        except (
+            BadCertificate,
+            BadLogSetting,
+            BootstrapError,
+            bootstrap.DataDirectoryError,
+            OSError,
+        ) as error:
+            found.errors.append(str(error))
+
+
+def _check_flags(config: Config, found: Findings) -> None:
+    validation.check(config)
+    if config.client_cert_auth and not any(url.is_secure for url in config.listen_client_urls):
+        found.warnings.append("--client-cert-auth has no effect on http; use https in --listen-client-urls")
+    warnings = validation.find_warnings(config)
+    found.warnings += [_line(text, fields) for text, fields in warnings if text not in validation.ROUTINE]
+    if config.enable_distributed_tracing and not all(map(find_spec, TRACING_PACKAGES)):
+        raise ConfigError(validation.NEEDS_TRACING)
+
+
+def _check_log(config: Config, found: Findings) -> None:
+    rotation = Rotation.parse(config.log_rotation_config_json) if config.enable_log_rotation else None
+    check_log_settings(config.log_outputs, config.log_level, config.log_format, rotation)
+    for output in filter(is_file, config.log_outputs):
+        _check_writable("--log-outputs", Path(output), found, is_directory=False)
+
+
+def _check_addresses(config: Config, found: Findings) -> None:
+    """Report listen URLs that conflict over the same port."""
+    listeners = [
+        (flag, url)
+        for flag, urls in (
+            ("--listen-client-urls", config.listen_client_urls),
+            ("--listen-metrics-urls", config.listen_metrics_urls),
+            ("--listen-peer-urls", config.listen_peer_urls),
+            ("--listen-client-http-urls", config.listen_client_http_urls),
+        )
+        for url in urls
+        if url.port
+    ]
+    for (flag, url), (other_flag, other) in combinations(listeners, 2):
+        hosts = [one.host.replace("localhost", "127.0.0.1") for one in (url, other)]
+        is_covered = any(map(is_wildcard, hosts)) and (":" in hosts[0]) == (":" in hosts[1])
+        overlap = flag != other_flag if hosts[0] == hosts[1] else is_covered
+        if url.port == other.port and overlap and not config.socket_reuse_port:
+            found.errors.append(f"{flag} {url} and {other_flag} {other} use the same port; change one")
+
+
+def _check_directories(config: Config, found: Findings) -> None:
+    where = bootstrap.layout(config)
+    _check_writable("--data-dir", where.snap_dir, found)
+    if config.wal_dir is not None:
+        _check_writable("--wal-dir", where.wal_dir, found)
+    bootstrap.check_is_usable(where)
+    if where.snap_dir.is_dir():
+        bootstrap.check_data_directory(config, Logger.silent())
+
+
+def _check_backup(config: Config, found: Findings) -> None:
+    found.warnings += (
+        backup_settings.WARNINGS[flag] for flag in backup_settings.lost_protections(config, None)
+    )
+    if not config.backup_url:
+        return
+    from etcdpy.operations.backup.archiver import service
+
+    found.warnings += service.find_warnings(config, service.open_archive(config))
+    if (directory := service.directory_of(config)) is not None:
+        _check_writable("--backup-url", directory, found)
+
+
+def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: bool = True) -> None:
+    """Check that a path is writable, or can be created along with its parent directories."""
+    path = path.absolute()
+    existing = next(one for one in (path, *path.parents) if os.path.lexists(one))
+    needs_directory = is_directory or existing != path
+    if existing.is_dir() != needs_directory:
+        cause = "is not a directory" if needs_directory else "is a directory"
+        found.errors.append(f"{flag}: {existing} {cause}; choose another path")
+    elif not os.access(existing, os.W_OK | (os.X_OK if needs_directory else 0)):
+        found.errors.append(f"{flag}: this user may not write to {existing}; change its owner or the path")
+
+
+def _check_cluster(config: Config, found: Findings) -> None:
+    """Check `--join` and `--initial-cluster`, if the member would use them."""
+    has_data = bootstrap.layout(config).wal_dir.is_dir() and bootstrap.has_data(config)
+    if has_data or config.discovery_srv or config.discovery_endpoints:
+        return
+    if config.join:
+        from etcdpy.operations.join.cluster_api import ClusterApi  # the gRPC library is slow to import
+        from etcdpy.operations.join.founding import founding_cluster
+
+        ClusterApi(config)  # reads the credentials
+        if founding_cluster(config) is None:
+            return
+    urls_by_name = validation.check_initial_cluster(config)
+    check_local_name(urls_by_name, config.name)
+    check_duplicates(urls_by_name)
+    if config.is_joining:
+        return
+    advertised = config.initial_advertise_peer_urls
+    try:
+        check_advertised_urls(advertised, urls_by_name, config.name)
+    except BootstrapError as error:
+        urls = (*advertised, *urls_by_name[config.name])
+        if all(url.is_unix or is_ip(url.host) or url.host == "localhost" for url in urls):
+            raise
+        found.warnings.append(f"{error}; the member starts only if DNS gives both the same address")
+
+
+def _check_tls(config: Config, found: Findings) -> None:
+    now = datetime.datetime.now(datetime.UTC)
+    errors, warnings = find_file_problems(config, now)
+    found.errors += errors
+    found.warnings += warnings
+    on_flaw = refuse_flaw if config.strict_certificates else found.warnings.append
+    if config.discovery_cacert:
+        read_authorities(config.discovery_cacert, on_flaw)
+    if config.discovery_cert:
+        read_key_pair(config.discovery_cert, config.discovery_key, on_flaw)
+    if errors:
+        return
+    # Build the TLS contexts, because OpenSSL may reject a key or a cipher suite. Skip this if it would write
+    # a file: a generated certificate if none is configured, or a copy of the key on a system without
+    # in-memory files.
+    if config.cert_file:
+        if has_files_in_memory():
+            ReloadingContext(client_port_setup(config, ()))
+        _check_names(config.cert_file, config.advertise_client_urls, found)
+    if config.peer_cert_file:
+        if has_files_in_memory():
+            for setup in peer_setups(config):
+                ReloadingContext(setup)
+        _check_names(config.peer_cert_file, config.initial_advertise_peer_urls, found)
+        _check_peer_trust(config, now, found)
+
+
+def _check_names(cert: str, advertised: Sequence[Url], found: Findings) -> None:
+    """Warn about advertised hosts that a certificate is not valid for."""
+    own = read_certificates(cert)[0].data
+    hosts = {url.host for url in advertised if url.scheme == "https" and not is_wildcard(url.host)}
+    if missing := sorted(host for host in hosts if not has_name(own, host)):
+        text = f"certificate file {cert} is not valid for {', '.join(missing)}, which the member advertises"
+        found.warnings.append(f"{text}; issue it again with these alternative names")
+
+
+def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -> None:
+    """Warn if peers that use the same CA file would reject this member's certificate."""
+    if not config.peer_trusted_ca_file:
+        return
+    trusted = read_authorities(config.peer_trusted_ca_file)
+    outgoing = config.peer_client_cert_file or config.peer_cert_file
+    for cert, usage in ((config.peer_cert_file, Usage.SERVER), (outgoing, Usage.CLIENT)):
+        chain = read_certificates(cert)
+        try:
+            if chain[0].not_before <= now <= chain[0].not_after:  # expiry has its own warning
+                find_path(chain, trusted, usage, now)
+        except BadCertificate as error:
+            remedy = f"issue it for serverAuth and clientAuth with a CA of {config.peer_trusted_ca_file}"
+            found.warnings.append(f"other members may refuse certificate file {cert}: {error}; {remedy}")
+            return
+
+
+def _error_line(error: ConfigError) -> str:
+    fields = error.fields
+    return _line(str(fields.pop("error")), fields)
+
+
+def _line(message: str, fields: Mapping[str, object]) -> str:
+    """Format a log message as `file:line: message (details); remedy`."""
+    details = dict(fields)
+    place = ":".join(str(part) for part in (details.pop("path", ""), details.pop("line", 0)) if part)
+    hint = details.pop("hint", "")
+    if details:
+        message += f" ({', '.join(f'{name}: {value}' for name, value in details.items())})"
+    return hide_in_message(f"{place}{': ' if place else ''}{message}{'; ' if hint else ''}{hint}")

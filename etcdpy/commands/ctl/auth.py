@@ -1,0 +1,258 @@
+"""The commands `auth`, `user` and `role`. As in etcdctl, user and role RPCs have no timeout."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.go_text import first_field
+from etcdpy.commands.ctl import responses
+from etcdpy.commands.ctl.client import go_error_text, open_client, read_password
+from etcdpy.commands.ctl.key_ranges import UNBOUNDED, prefix_end
+from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.standard_input import read_line
+from etcdpy.foundation.text_input import as_argument, text_bytes
+from etcdpy.proto import auth_pb2 as auth
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.client.rpcs import UnaryRpc
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"
+ROLE_EXISTS: Final = "etcdserver: role name already exists"
+ROOT: Final = "root"
+
+
+def _check_count(arguments: Sequence[str], count: int, text: str) -> None:
+    if len(arguments) != count:
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+
+
+def _call(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any) -> Any:
+    return client.call(rpc, request, no_timeout=True)
+
+
+def auth_enable(arguments: Sequence[str], options: Options) -> None:
+    """Enable authentication. If the user `root` does not have the role `root`, grant it first."""
+    _check_count(arguments, 0, "auth enable command does not accept any arguments")
+    client = open_client(options)
+    try:
+        client.try_call(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
+    except EtcdError as error:
+        if error.text != NO_ROOT_ROLE:
+            raise CommandError(go_error_text(error)) from error
+        _grant_root_role(client)
+        client.call(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
+    write("Authentication Enabled\n")
+
+
+def _grant_root_role(client: CommandClient) -> None:
+    try:
+        client.try_call(rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT))
+    except EtcdError as error:
+        if error.text != ROLE_EXISTS:
+            raise CommandError(go_error_text(error)) from error
+    client.call(rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+
+
+def auth_disable(arguments: Sequence[str], options: Options) -> None:
+    """Disable authentication."""
+    _check_count(arguments, 0, "auth disable command does not accept any arguments")
+    open_client(options).call(rpcs.AUTH_DISABLE, pb.AuthDisableRequest())
+    write("Authentication Disabled\n")
+
+
+def auth_status(arguments: Sequence[str], options: Options) -> None:
+    """Print whether authentication is enabled."""
+    _check_count(arguments, 0, "auth status command does not accept any arguments")
+    client = open_client(options)
+    client.printer.show(responses.auth_status(client.call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())))
+
+
+def user_add(arguments: Sequence[str], options: Options) -> None:
+    """Add a user. The password comes from a flag, from `user:password`, from a prompt or from stdin."""
+    _check_count(arguments, 1, "user add command requires user name as its argument")
+    name, password = arguments[0], ""
+    has_no_password = options.is_set("no-password")
+    if not has_no_password:
+        password = options.text("new-user-password")
+        if not password:
+            user, colon, rest = name.partition(":")
+            if colon and not user:
+                raise CommandError("empty user name is not allowed", EXIT_BAD_ARGUMENTS)
+            name, password = (user, rest) if colon else (name, _read_new_password(name, options))
+    client = open_client(options)
+    request = pb.AuthUserAddRequest(
+        name=name, password=password, options=auth.UserAddOptions(no_password=has_no_password)
+    )
+    client.printer.show(responses.confirmation(_call(client, rpcs.USER_ADD, request), f"User {name} created"))
+
+
+def _read_new_password(name: str, options: Options) -> str:
+    """Prompt for a password twice. With `--interactive=false`, read it once from standard input."""
+    if not options.is_set("interactive"):
+        return as_argument(first_field(read_line()))
+    password = read_password(f"Password of {name}: ")
+    if not password:
+        raise CommandError("empty password", EXIT_BAD_ARGUMENTS)
+    if read_password(f"Type password of {name} again for confirmation: ") != password:
+        raise CommandError("given passwords are different", EXIT_BAD_ARGUMENTS)
+    return password
+
+
+def user_delete(arguments: Sequence[str], options: Options) -> None:
+    """Delete a user."""
+    _check_count(arguments, 1, "user delete command requires user name as its argument")
+    client = open_client(options)
+    response = _call(client, rpcs.USER_DELETE, pb.AuthUserDeleteRequest(name=arguments[0]))
+    client.printer.show(responses.confirmation(response, f"User {arguments[0]} deleted"))
+
+
+def user_get(arguments: Sequence[str], options: Options) -> None:
+    """Print the roles of a user. With `--detail`, also print the permissions of each role."""
+    _check_count(arguments, 1, "user get command requires user name as its argument")
+    name = arguments[0]
+    client = open_client(options)
+    response = _call(client, rpcs.USER_GET, pb.AuthUserGetRequest(name=name))
+    if not options.is_set("detail"):
+        client.printer.show(responses.user(response, name))
+        return
+    write(f"User: {name}\n")
+    for role in response.roles:
+        write("\n")
+        client.printer.show(
+            responses.role(_call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=role)), role)
+        )
+
+
+def user_list(arguments: Sequence[str], options: Options) -> None:
+    """List all users."""
+    _check_count(arguments, 0, "user list command requires no arguments")
+    client = open_client(options)
+    client.printer.show(responses.users(_call(client, rpcs.USER_LIST, pb.AuthUserListRequest())))
+
+
+def user_passwd(arguments: Sequence[str], options: Options) -> None:
+    """Change the password of a user."""
+    _check_count(arguments, 1, "user passwd command requires user name as its argument")
+    password = _read_new_password(arguments[0], options)
+    client = open_client(options)
+    request = pb.AuthUserChangePasswordRequest(name=arguments[0], password=password)
+    client.printer.show(
+        responses.confirmation(_call(client, rpcs.USER_CHANGE_PASSWORD, request), "Password updated")
+    )
+
+
+def user_grant_role(arguments: Sequence[str], options: Options) -> None:
+    """Grant a role to a user."""
+    _check_count(arguments, 2, "user grant command requires user name and role name as its argument")
+    user, role = arguments
+    client = open_client(options)
+    response = _call(client, rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=user, role=role))
+    client.printer.show(responses.confirmation(response, f"Role {role} is granted to user {user}"))
+
+
+def user_revoke_role(arguments: Sequence[str], options: Options) -> None:
+    """Revoke a role from a user."""
+    _check_count(arguments, 2, "user revoke-role requires user name and role name as its argument")
+    user, role = arguments
+    client = open_client(options)
+    response = _call(client, rpcs.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name=user, role=role))
+    client.printer.show(responses.confirmation(response, f"Role {role} is revoked from user {user}"))
+
+
+def role_add(arguments: Sequence[str], options: Options) -> None:
+    """Add a role."""
+    _check_count(arguments, 1, "role add command requires role name as its argument")
+    client = open_client(options)
+    response = _call(client, rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=arguments[0]))
+    client.printer.show(responses.confirmation(response, f"Role {arguments[0]} created"))
+
+
+def role_delete(arguments: Sequence[str], options: Options) -> None:
+    """Delete a role."""
+    _check_count(arguments, 1, "role delete command requires role name as its argument")
+    client = open_client(options)
+    response = _call(client, rpcs.ROLE_DELETE, pb.AuthRoleDeleteRequest(role=arguments[0]))
+    client.printer.show(responses.confirmation(response, f"Role {arguments[0]} deleted"))
+
+
+def role_get(arguments: Sequence[str], options: Options) -> None:
+    """Print the permissions of a role."""
+    _check_count(arguments, 1, "role get command requires role name as its argument")
+    client = open_client(options)
+    response = _call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=arguments[0]))
+    client.printer.show(responses.role(response, arguments[0]))
+
+
+def role_list(arguments: Sequence[str], options: Options) -> None:
+    """List all roles."""
+    _check_count(arguments, 0, "role list command requires no arguments")
+    client = open_client(options)
+    client.printer.show(responses.roles(_call(client, rpcs.ROLE_LIST, pb.AuthRoleListRequest())))
+
+
+def role_grant_permission(arguments: Sequence[str], options: Options) -> None:
+    """Grant a role the permission to read or write a key or a range of keys."""
+    if len(arguments) < 3:
+        text = "role grant command requires role name, permission type, and key [endkey] as its argument"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    role, kind = arguments[:2]
+    if kind.upper() not in auth.Permission.Type.keys():  # noqa: SIM118 - protobuf's wrapper is no mapping
+        raise CommandError(f"invalid permission type: {kind}", EXIT_BAD_ARGUMENTS)
+    key, end = _key_range(arguments[2:], options)
+    client = open_client(options)
+    permission = auth.Permission(permType=kind.upper(), key=key, range_end=end)
+    request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
+    response = _call(client, rpcs.ROLE_GRANT_PERMISSION, request)
+    client.printer.show(responses.confirmation(response, f"Role {role} updated"))
+
+
+def role_revoke_permission(arguments: Sequence[str], options: Options) -> None:
+    """Revoke a role's permission for a key or a range of keys."""
+    if len(arguments) < 2:
+        text = "role revoke-permission command requires role name and key [endkey] as its argument"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    role = arguments[0]
+    key, end = _key_range(arguments[1:], options)
+    client = open_client(options)
+    request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)
+    response = _call(client, rpcs.ROLE_REVOKE_PERMISSION, request)
+    first = arguments[1]
+    if not end:
+        revoked = f"key {first}"
+    elif end == UNBOUNDED:
+        revoked = f"range [{first}, <open ended>"
+    else:
+        revoked = f"range [{first}, {os.fsdecode(end)})"
+    client.printer.show(
+        responses.confirmation(response, f"Permission of {revoked} is revoked from role {role}")
+    )
+
+
+def _key_range(words: Sequence[str], options: Options) -> tuple[bytes, bytes]:
+    """Return the first key and the end of the range that the arguments and flags select.
+
+    Raises CommandError.
+    """
+    prefix, from_key = options.is_set("prefix"), options.is_set("from-key")
+    key = text_bytes(words[0])
+    if key and len(words) > 1:
+        for name, is_set in (("prefix", prefix), ("from-key", from_key)):
+            if is_set:
+                raise CommandError(f"unexpected endkey argument with --{name} flag", EXIT_BAD_ARGUMENTS)
+        return key, text_bytes(words[1])
+    if prefix and from_key:
+        raise CommandError("--from-key and --prefix flags are mutually exclusive", EXIT_BAD_ARGUMENTS)
+    if not key:
+        return b"\0", UNBOUNDED if prefix or from_key else b""
+    if prefix:
+        return key, prefix_end(key)
+    return key, UNBOUNDED if from_key else b""

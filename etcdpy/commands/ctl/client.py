@@ -1,0 +1,366 @@
+"""The client of `etcdpyctl` commands, configured by the global flags and `ETCDCTL_*` variables.
+
+A variable has the same effect as the corresponding flag; setting both is an error. As in etcdctl, commands
+validate their arguments before they open the client, so that a connection failure does not hide an invalid
+argument.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from etcdpy.client.etcdctl_settings import (
+    KEEPALIVE_TIME_S_MIN,
+    VARIABLE_PREFIX,
+    TlsOptions,
+    plain_password,
+    split_user,
+    variable_name,
+    variable_value,
+)
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_BAD_CONNECTION,
+    EXIT_ERROR,
+    CommandError,
+)
+from etcdpy.commands.commandline.parser import Options, Seconds
+from etcdpy.commands.ctl import flags
+from etcdpy.commands.ctl.connection_log import note_failure
+from etcdpy.commands.ctl.log_lines import log_line
+from etcdpy.commands.ctl.printer import Printer, write
+from etcdpy.commands.ctl.standard_input import read_line
+from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.redaction import hide_in_setting, looks_secret
+from etcdpy.foundation.text_input import BOM, as_argument
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from google.protobuf.message import Message
+
+    from etcdpy.client.caller import Caller
+    from etcdpy.client.errors import EtcdError
+    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
+    from etcdpy.client.settings import Settings, Tls
+    from etcdpy.client.sync_transport import SyncTransport
+    from etcdpy.commands.commandline.parser import Value
+
+    Request = TypeVar("Request", bound=Message)
+    Response = TypeVar("Response", bound=Message)
+
+# Environment variables that `watch` reads. They have no corresponding flags.
+WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
+# etcdctl ignores this variable.
+API_VARIABLE: Final = "ETCDCTL_API"
+SECRET_FLAGS: Final = ("password", "auth-jwt-token")
+# Default message size limits of etcd's Go client, used if the corresponding flag is 0.
+REQUEST_BYTES_MAX: Final = 2 << 20
+RESPONSE_BYTES_MAX: Final = 2**31 - 1
+# Matches the Python gRPC library's error for a message that exceeds the size limit.
+TOO_LARGE: Final = re.compile(r"CLIENT: (Sent|Received) message larger than max \((\d+ vs\. \d+)\)")
+# Go's names for the gRPC status codes where converting the Python name to CamelCase is wrong.
+GO_CODES: Final = {"CANCELLED": "Canceled", "OK": "OK"}
+
+
+class CommandClient:
+    """A connection to the cluster with the settings of the command line.
+
+    Unless stated otherwise, methods raise CommandError with the text and the exit code of etcdctl.
+
+    Attributes:
+        caller: calls RPCs, with authentication, retries and failover between endpoints.
+        printer: prints results in the format of `--write-out`.
+    """
+
+    def __init__(self, options: Options, settings: Settings, printer: Printer) -> None:
+        from etcdpy.client.caller import Caller
+        from etcdpy.client.sync_transport import SyncTransport
+
+        self.options = options
+        self.settings = settings
+        self.printer = printer
+        self.transport: SyncTransport = SyncTransport(settings)
+        self.caller: Caller = Caller(settings, self.transport)
+        self.caller.on_failure = partial(note_failure, settings)
+
+    def authenticate(self) -> None:
+        """Fetch an auth token if a user is set. As in etcdctl, a failure exits with EXIT_BAD_CONNECTION."""
+        from etcdpy.client.errors import EtcdError
+        from etcdpy.client.sync_async import run_sync
+
+        try:
+            run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
+        except EtcdError as error:
+            raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
+
+    @property
+    def command_timeout(self) -> float:
+        """Timeout in seconds for RPCs that are expected to be short."""
+        return self.options.seconds("command-timeout")
+
+    @property
+    def chosen_timeout(self) -> float | None:
+        """Timeout in seconds for long RPCs; None unless `--command-timeout` or its variable is set."""
+        is_set = "command-timeout" in self.options.given or os.environ.get(variable_name("command-timeout"))
+        return self.command_timeout if is_set else None
+
+    def call(
+        self,
+        rpc: UnaryRpc[Request, Response],
+        request: Request,
+        *,
+        timeout: float | None = None,
+        no_timeout: bool = False,
+        endpoint: str | None = None,
+        code: int = EXIT_ERROR,
+    ) -> Response:
+        """Call a unary RPC and return its response.
+
+        Args:
+            timeout: seconds; the default is `--command-timeout`.
+            no_timeout: wait for the response without a limit.
+            endpoint: send the request to this endpoint only.
+            code: exit code if the call fails.
+        """
+        from etcdpy.client.errors import EtcdError
+
+        try:
+            return self.try_call(rpc, request, timeout=timeout, no_timeout=no_timeout, endpoint=endpoint)
+        except EtcdError as error:
+            raise CommandError(go_error_text(error), code) from error
+
+    def try_call(
+        self,
+        rpc: UnaryRpc[Request, Response],
+        request: Request,
+        *,
+        timeout: float | None = None,
+        no_timeout: bool = False,
+        endpoint: str | None = None,
+    ) -> Response:
+        """Call a unary RPC like `call`, but raise the client library's EtcdError."""
+        from etcdpy.client.sync_async import run_sync
+
+        limit = None if no_timeout else (self.command_timeout if timeout is None else timeout)
+        return run_sync(self.caller.call(rpc, request, timeout=limit, endpoint=endpoint))
+
+    def receive(
+        self, rpc: ServerStreamRpc[Request, Response], request: Request, timeout: float | None
+    ) -> Iterator[Response]:
+        """Call a server-streaming RPC and yield its responses. Raises the client library's EtcdError."""
+        from etcdpy.client.sync_async import iterate_sync
+
+        return iterate_sync(self.caller.receive(rpc, request, timeout=timeout))
+
+    def for_endpoint(self, endpoint: str) -> CommandClient:
+        """Return a new authenticated client that connects to this endpoint only."""
+        settings = replace(self.settings, endpoints=(endpoint,))
+        client = CommandClient(self.options, settings, self.printer)
+        client.authenticate()
+        return client
+
+    def close(self) -> None:
+        """Close the connections."""
+        self.caller.is_closed = True
+        self.transport.close()
+
+
+def open_client(options: Options, *, authenticate: bool = True) -> CommandClient:
+    """Create a client from the global flags. Raises CommandError.
+
+    Args:
+        authenticate: fetch the auth token now. Not needed before `for_endpoint`, which fetches its own.
+    """
+    options = apply_environment(options)
+    printer = Printer(options.text("write-out"), options.is_set("hex"))
+    token = options.text("auth-jwt-token")
+    user = None if token else read_credentials(options)
+    client = create_client(options, read_endpoints(options), read_tls_options(options), user, printer, token)
+    if authenticate:
+        client.authenticate()
+    return client
+
+
+def create_client(
+    options: Options,
+    endpoints: tuple[str, ...],
+    tls: TlsOptions,
+    user: tuple[str, str] | None,
+    printer: Printer,
+    token: str = "",
+) -> CommandClient:
+    """Create an unauthenticated client for a cluster; timeouts and limits come from the global flags.
+
+    Raises CommandError.
+    """
+    from etcdpy.client.settings import BadEndpoint, Settings
+
+    printer.check_format()
+    sent, received = options.number("max-request-bytes"), options.number("max-recv-bytes")
+    if 0 < received < sent:
+        text = f"gRPC message recv limit ({received} bytes) must be greater than send limit ({sent} bytes)"
+        raise CommandError(text, EXIT_BAD_CONNECTION)
+    try:
+        settings = Settings(
+            endpoints=endpoints,
+            user=user[0] if user else None,
+            password=user[1] if user else None,
+            second_password=plain_password(user[1]) if user else None,
+            token=token or None,
+            tls=load_tls(tls),
+            timeout=options.seconds("command-timeout"),
+            dial_timeout=options.seconds("dial-timeout"),
+            keepalive_time=max(options.seconds("keepalive-time"), KEEPALIVE_TIME_S_MIN),
+            keepalive_timeout=options.seconds("keepalive-timeout"),
+            max_request_bytes=sent if sent > 0 else REQUEST_BYTES_MAX,
+            max_message_bytes=received if received > 0 else RESPONSE_BYTES_MAX,
+        )
+    except BadEndpoint as error:
+        raise CommandError(str(error), EXIT_BAD_CONNECTION) from error
+    return CommandClient(options, settings, printer)
+
+
+def apply_environment(options: Options) -> Options:
+    """Return the options merged with the values of the `ETCDCTL_*` environment variables.
+
+    Raises CommandError if a flag and its variable are both set.
+    """
+    flag_of_variable = {variable_name(flag.name): flag for flag in flags.GLOBAL}
+    values: dict[str, Value] = dict(options.values)
+    for variable, text in sorted(os.environ.items()):
+        flag = flag_of_variable.get(variable)
+        if flag is None:
+            is_ours = variable.removeprefix(BOM).startswith(VARIABLE_PREFIX)
+            if is_ours and variable not in (API_VARIABLE, *WATCH_VARIABLES):
+                shown = hide_in_setting(text, is_secret=looks_secret(variable))
+                log_line(
+                    "warn", "unrecognized environment variable", environment_variable=f"{variable}={shown}"
+                )
+        elif flag.name in options.given:
+            reason = "conflicting environment variable is shadowed by corresponding command-line flag "
+            advice = "(either unset environment variable or disable flag))"
+            log_line("fatal", reason + advice, environment_variable=variable)
+            raise CommandError("", EXIT_ERROR)
+        elif text := variable_value(flag.name, text):
+            try:
+                values[flag.name] = flag.parse(text)
+            except ValueError as error:  # etcdctl also ignores a variable with an invalid value
+                log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
+    merged = Options(values, options.given, options.argv)
+    if merged.is_set("debug"):
+        _log_flags(values)
+    return merged
+
+
+def _log_flags(values: Mapping[str, Value]) -> None:
+    """Write the values of the global flags to standard error, without passwords."""
+    for name in sorted(flag.name for flag in flags.GLOBAL):
+        value = values[name]
+        match value:
+            case tuple():
+                text = f"[{','.join(map(hide_in_setting, value))}]"
+            case Seconds():
+                text = duration_text(value)
+            case bool():
+                text = str(value).lower()
+            case _:
+                text = str(value)
+        is_secret = name in SECRET_FLAGS or (name == "user" and ":" in text)
+        sys.stderr.write(f"{variable_name(name)}={hide_in_setting(text, is_secret=is_secret)}\n")
+
+
+def read_endpoints(options: Options) -> tuple[str, ...]:
+    """Return the endpoints from the SRV records of `--discovery-srv`, falling back to `--endpoints`.
+
+    Raises CommandError.
+    """
+    domain = options.text("discovery-srv")
+    if not domain:
+        return options.texts("endpoints")
+    from etcdpy.client.errors import Unavailable
+    from etcdpy.client.srv import find_urls
+
+    try:
+        found = find_urls(
+            domain, options.text("discovery-srv-name"), not options.is_set("insecure-discovery")
+        )
+    except Unavailable as error:
+        raise CommandError(error.text, EXIT_ERROR) from error
+    return found or options.texts("endpoints")
+
+
+def load_tls(options: TlsOptions) -> Tls | None:
+    """Load the certificate files. Return the TLS settings, or None for plain TCP. Raises CommandError."""
+    try:
+        return options.load()
+    except (OSError, ValueError) as error:
+        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
+
+
+def read_tls_options(options: Options) -> TlsOptions:
+    """Return the TLS options of the global flags. Raises CommandError."""
+    for name in ("cert", "key", "cacert"):
+        if name in options.given and not options.text(name):
+            raise CommandError(f"empty string is passed to --{name} option", EXIT_BAD_ARGUMENTS)
+    return TlsOptions(
+        cert=options.text("cert"),
+        key=options.text("key"),
+        cacert=options.text("cacert"),
+        server_name="" if options.is_set("insecure-discovery") else options.text("discovery-srv"),
+        insecure_transport=options.is_set("insecure-transport"),
+        skip_verify=options.is_set("insecure-skip-tls-verify"),
+    )
+
+
+def read_credentials(
+    options: Options, user: str = "user", password: str = "password"
+) -> tuple[str, str] | None:
+    """Return the user name and password from the flags named `user` and `password`.
+
+    Return None if no user is given. Prompt for the password if the command line does not contain it.
+    """
+    name = options.text(user)
+    if not name:
+        return None
+    name, given = split_user(name, options.text(password))
+    return name, read_password("Password: ", keep_mark=True) if given is None else given
+
+
+def read_password(prompt: str, *, keep_mark: bool = False) -> str:
+    """Read a line from standard input, without echo if that is a terminal. Raises CommandError."""
+    write(prompt)
+    if os.isatty(0):
+        import getpass
+
+        try:
+            password = getpass.getpass("", stream=sys.stderr)
+        except (EOFError, UnicodeDecodeError):
+            raise CommandError("failed to ask password: no line of text was entered") from None
+    else:
+        password = as_argument(read_line(keep_mark=keep_mark)).removesuffix("\n").removesuffix("\r")
+        write("\n")
+    return password
+
+
+def go_error_text(error: EtcdError) -> str:
+    """Format an error as etcd's Go client does, escaping control characters in the server's text."""
+    from etcdpy.client.errors import DeadlineExceeded, NotSent
+
+    if error.text.startswith("etcdserver: "):
+        return printable(error.text)
+    if isinstance(error, DeadlineExceeded | NotSent):
+        return "context deadline exceeded"
+    name: Any = error.code.name
+    code = GO_CODES.get(name) or "".join(part.capitalize() for part in name.split("_"))
+    text = error.text
+    if match := TOO_LARGE.search(text):
+        verb = "trying to send" if match[1] == "Sent" else "grpc: received"
+        text = f"{verb} message larger than max ({match[2]})"
+    return f"rpc error: code = {code} desc = {printable(text)}"

@@ -1,0 +1,511 @@
+"""The command tree of `etcdpyctl`: names, usage lines, flags and descriptions, with the texts of etcdctl.
+
+The module of a command is imported only when the command runs, because imports dominate the run time of short
+commands.
+"""
+
+from __future__ import annotations
+
+import os
+from importlib import import_module
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.completion import SHELLS
+from etcdpy.commands.commandline.parser import Command, Flag, Options
+from etcdpy.commands.ctl import flags, help_texts
+from etcdpy.commands.ctl.help_texts import NAME
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+__all__ = ["ROOT"]
+
+# Sections of the program's help page.
+KEYS: Final = "Key-value commands"
+MAINTENANCE: Final = "Cluster maintenance commands"
+CONCURRENCY: Final = "Concurrency commands"
+AUTHENTICATION: Final = "Authentication commands"
+UTILITY: Final = "Utility commands"
+
+
+def _import_on_run(module: str, function: str) -> Callable[[Sequence[str], Options], None]:
+    """Return a wrapper that imports `etcdpy.commands.ctl.<module>` and runs `function` when it is called."""
+
+    def run(arguments: Sequence[str], options: Options) -> None:
+        if not options.is_set("debug"):
+            os.environ.setdefault(*flags.LIBRARY_LOG)
+        getattr(import_module(f"etcdpy.commands.ctl.{module}"), function)(arguments, options)
+
+    return run
+
+
+def _command(
+    path: str,
+    short: str,
+    module: str,
+    function: str,
+    flags: tuple[Flag, ...] = (),
+    *,
+    usage: str = "",
+    long: str = "",
+    example: str = "",
+    title: str = "",
+) -> Command:
+    """Define a command that runs `function` in `etcdpy.commands.ctl.<module>`.
+
+    Args:
+        path: the names of the parent groups and of the command, separated by spaces.
+        flags: the command's flags.
+        usage: arguments after the command's name in the usage line.
+    """
+    *parents, name = path.split()
+    words = " ".join((NAME, path, *([usage] if usage else []), "[flags]"))
+    return Command(
+        name,
+        short,
+        usage=words,
+        flags=flags,
+        run=_import_on_run(module, function),
+        parents=(NAME, *parents),
+        long=long,
+        example=example,
+        title=title,
+    )
+
+
+def _group(name: str, title: str, about: str, *commands: Command, flags: tuple[Flag, ...] = ()) -> Command:
+    """Define a group of commands."""
+    short = f"{about}. Use `{NAME} {name} --help` to see subcommands"
+    return Command(name, short, flags=flags, commands=commands, parents=(NAME,), long=about, title=title)
+
+
+LEASE: Final = _group(
+    "lease",
+    KEYS,
+    "Lease related commands",
+    _command("lease grant", "Creates leases", "lease", "grant", usage="<ttl>"),
+    _command("lease revoke", "Revokes leases", "lease", "revoke", usage="<leaseID>"),
+    _command(
+        "lease timetolive",
+        "Get lease information",
+        "lease",
+        "time_to_live",
+        flags.TIME_TO_LIVE,
+        usage="<leaseID> [options]",
+    ),
+    _command("lease list", "List all active leases", "lease", "leases"),
+    _command(
+        "lease keep-alive",
+        "Keeps leases alive (renew)",
+        "lease",
+        "keep_alive",
+        flags.KEEP_ALIVE,
+        usage="[options] <leaseID>",
+    ),
+)
+
+MEMBER: Final = _group(
+    "member",
+    MAINTENANCE,
+    "Membership related commands",
+    _command(
+        "member add",
+        "Adds a member into the cluster",
+        "cluster",
+        "member_add",
+        flags.MEMBER_ADD,
+        usage="<memberName> [options]",
+    ),
+    _command(
+        "member remove", "Removes a member from the cluster", "cluster", "member_remove", usage="<memberID>"
+    ),
+    _command(
+        "member update",
+        "Updates a member in the cluster",
+        "cluster",
+        "member_update",
+        flags.MEMBER_UPDATE,
+        usage="<memberID> [options]",
+    ),
+    _command(
+        "member list",
+        "Lists all members in the cluster",
+        "cluster",
+        "member_list",
+        flags.MEMBER_LIST,
+        long=help_texts.MEMBER_LIST,
+    ),
+    _command(
+        "member promote",
+        "Promotes a non-voting member in the cluster",
+        "cluster",
+        "member_promote",
+        usage="<memberID>",
+        long="Promotes a non-voting learner member to a voting one in the cluster.",
+    ),
+)
+
+ENDPOINT: Final = _group(
+    "endpoint",
+    MAINTENANCE,
+    "Endpoint related commands",
+    _command(
+        "endpoint health",
+        "Checks the healthiness of endpoints specified in `--endpoints` flag",
+        "endpoint",
+        "health",
+    ),
+    _command(
+        "endpoint status",
+        "Prints out the status of endpoints specified in `--endpoints` flag",
+        "endpoint",
+        "status",
+        long=help_texts.ENDPOINT_STATUS,
+    ),
+    _command(
+        "endpoint hashkv",
+        "Prints the KV history hash for each endpoint in --endpoints",
+        "endpoint",
+        "hashkv",
+        flags.HASH,
+    ),
+    flags=flags.CLUSTER,
+)
+
+ALARM: Final = _group(
+    "alarm",
+    MAINTENANCE,
+    "Alarm related commands",
+    _command("alarm disarm", "Disarms all alarms", "alarm", "disarm_alarms"),
+    _command("alarm list", "Lists all alarms", "alarm", "list_alarms"),
+)
+
+SNAPSHOT: Final = Command(
+    "snapshot",
+    "Manages etcd node snapshots",
+    commands=(
+        _command(
+            "snapshot save",
+            "Stores an etcd node backend snapshot to a given file",
+            "snapshot",
+            "save",
+            usage="<filename>",
+            example=help_texts.SNAPSHOT_EXAMPLES,
+        ),
+    ),
+    parents=(NAME,),
+    example=help_texts.SNAPSHOT_EXAMPLES,
+    title=MAINTENANCE,
+)
+
+AUTH: Final = _group(
+    "auth",
+    AUTHENTICATION,
+    "Enable or disable authentication",
+    _command("auth enable", "Enables authentication", "auth", "auth_enable"),
+    _command("auth disable", "Disables authentication", "auth", "auth_disable"),
+    _command("auth status", "Returns authentication status", "auth", "auth_status"),
+)
+
+USER: Final = _group(
+    "user",
+    AUTHENTICATION,
+    "User related commands",
+    _command(
+        "user add",
+        "Adds a new user",
+        "auth",
+        "user_add",
+        flags.USER_ADD,
+        usage="<user name or user:password> [options]",
+    ),
+    _command("user delete", "Deletes a user", "auth", "user_delete", usage="<user name>"),
+    _command(
+        "user get",
+        "Gets detailed information of a user",
+        "auth",
+        "user_get",
+        flags.USER_GET,
+        usage="<user name> [options]",
+    ),
+    _command("user list", "Lists all users", "auth", "user_list"),
+    _command(
+        "user passwd",
+        "Changes password of user",
+        "auth",
+        "user_passwd",
+        flags.USER_PASSWORD,
+        usage="<user name> [options]",
+    ),
+    _command(
+        "user grant-role",
+        "Grants a role to a user",
+        "auth",
+        "user_grant_role",
+        usage="<user name> <role name>",
+    ),
+    _command(
+        "user revoke-role",
+        "Revokes a role from a user",
+        "auth",
+        "user_revoke_role",
+        usage="<user name> <role name>",
+    ),
+)
+
+ROLE: Final = _group(
+    "role",
+    AUTHENTICATION,
+    "Role related commands",
+    _command("role add", "Adds a new role", "auth", "role_add", usage="<role name>"),
+    _command("role delete", "Deletes a role", "auth", "role_delete", usage="<role name>"),
+    _command("role get", "Gets detailed information of a role", "auth", "role_get", usage="<role name>"),
+    _command("role list", "Lists all roles", "auth", "role_list"),
+    _command(
+        "role grant-permission",
+        "Grants a key to a role",
+        "auth",
+        "role_grant_permission",
+        flags.GRANT,
+        usage="[options] <role name> <permission type> <key> [endkey]",
+    ),
+    _command(
+        "role revoke-permission",
+        "Revokes a key from a role",
+        "auth",
+        "role_revoke_permission",
+        flags.REVOKE,
+        usage="<role name> <key> [endkey]",
+    ),
+)
+
+CHECK: Final = _group(
+    "check",
+    UTILITY,
+    "commands for checking properties of the etcd cluster",
+    _command(
+        "check perf",
+        "Check the performance of the etcd cluster",
+        "check",
+        "perf",
+        flags.PERF,
+        usage="[options]",
+    ),
+    _command(
+        "check datascale",
+        "Check the memory usage of holding data for different workloads on a given server endpoint.",
+        "check",
+        "datascale",
+        flags.SCALE,
+        usage="[options]",
+        long=help_texts.CHECK_DATASCALE,
+    ),
+)
+
+DOWNGRADE: Final = _group(
+    "downgrade",
+    MAINTENANCE,
+    "Downgrade related commands",
+    _command(
+        "downgrade validate",
+        "Validate downgrade capability before starting downgrade",
+        "cluster",
+        "downgrade_validate",
+        usage="<TARGET_VERSION>",
+    ),
+    _command(
+        "downgrade enable",
+        "Start a downgrade action to cluster",
+        "cluster",
+        "downgrade_enable",
+        usage="<TARGET_VERSION>",
+    ),
+    _command(
+        "downgrade cancel",
+        "Cancel the ongoing downgrade action to cluster",
+        "cluster",
+        "downgrade_cancel",
+    ),
+)
+
+USAGE: Final = Command(
+    "usage",
+    "Shows what uses space in the database and how to free it",
+    usage=f"{NAME} usage [prefix] [flags]",
+    flags=flags.USAGE,
+    run=_import_on_run("usage", "usage"),
+    parents=(NAME,),
+    long=help_texts.USAGE,
+    example=help_texts.USAGE_EXAMPLES,
+    title=MAINTENANCE,
+    is_addition=True,
+)
+DOCTOR: Final = Command(
+    "doctor",
+    "Diagnoses cluster problems and suggests remedies",
+    usage=f"{NAME} doctor [flags]",
+    flags=flags.DOCTOR,
+    run=_import_on_run("doctor", "doctor"),
+    parents=(NAME,),
+    long=help_texts.DOCTOR,
+    example=help_texts.DOCTOR_EXAMPLES,
+    title=MAINTENANCE,
+    is_addition=True,
+)
+BACKUP: Final = Command(
+    "backup",
+    "Manages the continuous backup of members with --backup-url",
+    commands=(
+        _command("backup now", "Takes a base snapshot, waits and prints its revision", "backup", "now"),
+    ),
+    parents=(NAME,),
+    title=MAINTENANCE,
+    is_addition=True,
+)
+ROLLBACK: Final = Command(
+    "rollback",
+    "Restores a key or prefix to an earlier revision, using new writes",
+    usage=f"{NAME} rollback <key> [--prefix] --to-rev=<revision> [flags]",
+    flags=flags.ROLLBACK,
+    run=_import_on_run("rollback.command", "rollback"),
+    parents=(NAME,),
+    long=help_texts.ROLLBACK,
+    example=help_texts.ROLLBACK_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
+
+# The commands are in etcdctl's order, which determines the order of suggestions for a mistyped name.
+ROOT: Final = Command(
+    NAME,
+    "A simple command line client for etcd3.",
+    flags=flags.GLOBAL,
+    has_hidden_flags=True,
+    titles=(KEYS, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY),
+    commands=(
+        _command(
+            "get",
+            "Gets the key or a range of keys",
+            "kv",
+            "get",
+            flags.GET,
+            usage="[options] <key> [range_end]",
+            title=KEYS,
+        ),
+        _command(
+            "put",
+            "Puts the given key into the store",
+            "kv",
+            "put",
+            flags.PUT,
+            usage="[options] <key> <value> (<value> can also be given from stdin)",
+            long=help_texts.PUT,
+            title=KEYS,
+        ),
+        _command(
+            "del",
+            "Removes the specified key or range of keys [key, range_end)",
+            "kv",
+            "delete",
+            flags.DELETE,
+            usage="[options] <key> [range_end]",
+            title=KEYS,
+        ),
+        _command(
+            "txn",
+            "Txn processes all the requests in one transaction",
+            "txn",
+            "txn",
+            flags.TXN,
+            usage="[options]",
+            long=help_texts.TXN,
+            title=KEYS,
+        ),
+        _command(
+            "compaction",
+            "Compacts the event history in etcd",
+            "kv",
+            "compaction",
+            flags.COMPACTION,
+            usage="[options] <revision>",
+            title=KEYS,
+        ),
+        ROLLBACK,
+        ALARM,
+        _command(
+            "defrag",
+            "Defragments the storage of the etcd members with given endpoints",
+            "endpoint",
+            "defrag",
+            flags.CLUSTER,
+            title=MAINTENANCE,
+        ),
+        DOCTOR,
+        USAGE,
+        BACKUP,
+        ENDPOINT,
+        _command(
+            "move-leader",
+            "Transfers leadership to another etcd cluster member.",
+            "cluster",
+            "move_leader",
+            usage="<transferee-member-id>",
+            title=MAINTENANCE,
+        ),
+        _command(
+            "watch",
+            "Watches events stream on keys or prefixes",
+            "watch",
+            "watch",
+            flags.WATCH,
+            usage="[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
+            title=KEYS,
+        ),
+        _command("version", f"Prints the version of {NAME}", "main", "version", title=UTILITY),
+        LEASE,
+        MEMBER,
+        SNAPSHOT,
+        _command(
+            "make-mirror",
+            "Makes a mirror at the destination etcd cluster",
+            "mirror",
+            "make_mirror",
+            flags.MIRROR,
+            usage="[options] <destination>",
+            title=UTILITY,
+        ),
+        _command(
+            "lock",
+            "Acquires a named lock",
+            "lock",
+            "lock",
+            flags.LOCK,
+            usage="<lockname> [exec-command arg1 arg2 ...]",
+            title=CONCURRENCY,
+        ),
+        _command(
+            "elect",
+            "Observes and participates in leader election",
+            "lock",
+            "elect",
+            flags.ELECT,
+            usage="<election-name> [proposal]",
+            title=CONCURRENCY,
+        ),
+        AUTH,
+        USER,
+        ROLE,
+        CHECK,
+        Command(
+            "completion",
+            "Generate completion script",
+            usage=f"{NAME} completion [{'|'.join(SHELLS)}]",
+            run=_import_on_run("main", "completion"),
+            parents=(NAME,),
+            long=help_texts.COMPLETION,
+            title=UTILITY,
+        ),
+        DOWNGRADE,
+        _command("options", "Show the global command-line flags", "main", "global_options", title=UTILITY),
+    ),
+)

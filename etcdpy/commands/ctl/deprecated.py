@@ -1,0 +1,79 @@
+"""Commands that have moved to `etcdpyutl`: `snapshot restore`, `snapshot status` and `defrag --data-dir`.
+
+They are not in the regular command tree, so help pages and completions omit them. This module is imported
+only when parsing with the regular tree finds no command to run.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.parser import Command, Flag, Options
+from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+def is_requested(command: Command | None, argv: Sequence[str]) -> bool:
+    """Return whether `argv` may name a moved command, given that parsing stopped at `command`."""
+    if command is SNAPSHOT:
+        words = [word for word in argv if word not in ("", "s")]  # `s` abbreviates `save`
+        return any(name.startswith(word) for name in ("restore", "status") for word in words)
+    return command is ROOT.child("defrag") and any(word.partition("=")[0] == "--data-dir" for word in argv)
+
+
+def command_tree() -> Command:
+    """Return the command tree extended with the moved commands."""
+    from etcdpy.commands.utl.commands import RESTORE_FLAGS
+
+    moved = (_moved("snapshot restore", RESTORE_FLAGS), _moved("snapshot status", ()))
+    changed = {
+        "snapshot": replace(SNAPSHOT, commands=(*SNAPSHOT.commands, *moved)),
+        "defrag": _defrag(),
+    }
+    return replace(ROOT, commands=tuple(changed.get(one.name, one) for one in ROOT.commands))
+
+
+def _moved(path: str, flags: tuple[Flag, ...]) -> Command:
+    *parents, name = path.split()
+    return Command(
+        name,
+        _warning(path),
+        usage=f"{ROOT.name} {path} <filename> [flags]",
+        flags=flags,
+        run=lambda arguments, options: _run_etcdpyutl(path, flags, arguments, options),
+        parents=(ROOT.name, *parents),
+    )
+
+
+def _defrag() -> Command:
+    """Return `defrag` extended with `--data-dir`. If the flag is empty, it defragments the endpoints."""
+    online, data_dir = ROOT.child("defrag"), Flag("data-dir", "", _warning("defrag"))
+    assert online is not None
+
+    def run(arguments: Sequence[str], options: Options) -> None:
+        assert online.run is not None
+        if options.text(data_dir.name):
+            _run_etcdpyutl("defrag", (data_dir,), arguments, options)
+        else:
+            online.run(arguments, options)
+
+    return replace(online, flags=(*online.flags, data_dir), run=run)
+
+
+def _run_etcdpyutl(path: str, flags: Sequence[Flag], arguments: Sequence[str], options: Options) -> None:
+    from etcdpy.commands.utl.main import main
+
+    sys.stderr.write(f"{_warning(path)}\n\n")
+    names = options.given & {"write-out", *(flag.name for flag in flags)}
+    code = main([*path.split(), *(f"--{name}={options.values[name]}" for name in names), "--", *arguments])
+    if code:
+        raise CommandError("", code)
+
+
+def _warning(path: str) -> str:
+    return f"Deprecated: Use `etcdpyutl {path}` instead."

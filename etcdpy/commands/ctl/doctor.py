@@ -1,0 +1,51 @@
+"""The command `doctor`, which diagnoses problems in a cluster and suggests remedies."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.ctl.client import open_client
+from etcdpy.commands.ctl.doctor_text import report_text
+from etcdpy.commands.ctl.printer import Output, write
+from etcdpy.commands.ctl.usage import connection_flags
+from etcdpy.operations.doctor.gathering import gather
+from etcdpy.operations.doctor.report import Level, Program, report_json
+from etcdpy.operations.doctor.rules import judge
+from etcdpy.operations.doctor.sources import Access
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+
+FORMATS: Final = ("simple", "table", "json")
+# Minimum timeout for `--hash`, because computing a hash reads the whole database.
+HASH_TIMEOUT_S_MIN: Final = 60.0
+
+
+def doctor(arguments: Sequence[str], options: Options) -> None:
+    """Examine the cluster and print the findings. The most severe finding determines the exit code."""
+    if arguments:
+        raise CommandError("doctor command accepts no arguments; use --endpoints", EXIT_BAD_ARGUMENTS)
+    with closing(open_client(options, authenticate=False)) as client:
+        printer, settings = client.printer, client.settings
+    if printer.format not in FORMATS:
+        raise CommandError(f"{printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    if client.command_timeout <= 0 or settings.dial_timeout <= 0:
+        raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)
+    access = Access(settings, hash_timeout_s=client.command_timeout, hashes_only_if_cheap=True)
+    if options.is_set("hash"):
+        access = Access(settings, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
+    report = judge(gather(access))
+    # Suggested commands set their own `--endpoints`, to exclude stopped members and other clusters.
+    flags = [one for one in connection_flags(options) if not one.startswith("--endpoints=")]
+    program = Program(flags, "ETCDCTL_ENDPOINTS" in os.environ)
+    if printer.format == "json":
+        printer.show(Output(json=lambda: report_json(report, program)))
+    else:
+        write(report_text(report, has_borders=printer.format == "table", program=program))
+    if report.level is not Level.HEALTHY:
+        raise CommandError("", int(report.level))

@@ -1,0 +1,74 @@
+"""Formats the `doctor` report to fit one screen: the verdict, the members, and findings grouped by remedy."""
+
+from __future__ import annotations
+
+import textwrap
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.table import table_text
+from etcdpy.commands.ctl.usage_text import LINE_LETTERS
+from etcdpy.operations.doctor.pages import page_of
+from etcdpy.operations.doctor.report import Program, safe_text
+from etcdpy.proto.sizes import human_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.operations.doctor.report import Finding, MemberRow, Report
+
+HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
+
+
+def report_text(report: Report, *, has_borders: bool, program: Program | None = None) -> str:
+    """Format a report."""
+    verdict = f"{report.level.name}: {report.title}."
+    if report.unchecked and not report.findings:
+        verdict = f"{report.level.name}: Nothing was found, but some checks were not possible."
+    parts = [_paragraph(f"{verdict} {report.summary}")]
+    if report.members:
+        rows = [[safe_text(cell) or "-" for cell in _cells(member)] for member in report.members]
+        parts.append(table_text(list(HEADINGS), rows) if has_borders else _columns(rows))
+    notes = (_paragraph(note, "    ") for note in report.notes)
+    parts += ["".join(_findings(report, program or Program())), "".join(notes), "".join(_unchecked(report))]
+    return "\n".join(filter(None, parts))
+
+
+def _cells(row: MemberRow) -> list[str]:
+    sizes = [human_bytes(size) if size else "" for size in (row.size_bytes, row.quota_bytes)]
+    return [row.name, row.id, row.role, row.url, row.server, *sizes]
+
+
+def _columns(rows: list[list[str]]) -> str:
+    rows = [[heading.upper() for heading in HEADINGS], *rows]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "".join("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
+
+
+def _findings(report: Report, program: Program) -> Iterator[str]:
+    groups: defaultdict[tuple[str, str, str], list[Finding]] = defaultdict(list)
+    for one in report.findings:
+        groups[f"{one.level.name} {one.code}", one.advice, program.command(one, report)].append(one)
+    for (heading, advice, command), findings in groups.items():
+        yield _paragraph(f"{heading}: {' '.join(finding.text for finding in findings)}", "    ")
+        reference = f"See {page_of(findings[0].code)}"
+        if command:  # do not wrap the command, so that it can be copied
+            yield f"{_paragraph(advice, '    ', '  > ')}      {command}\n    {reference}\n"
+        else:
+            yield _paragraph(f"{advice} {reference}", "    ", "  > ")
+
+
+def _unchecked(report: Report) -> Iterator[str]:
+    groups: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+    for one in report.unchecked:
+        groups[one.check, one.reason].append(one.member)
+    for (check, reason), members in groups.items():
+        names = f" of {', '.join(members)}" if any(members) else ""
+        yield _paragraph(f"Not checked: {check}{names}, because {reason}.", "    ")
+
+
+def _paragraph(text: str, indent: str = "", first_indent: str = "") -> str:
+    wrapper = textwrap.TextWrapper(
+        LINE_LETTERS, first_indent, indent, break_long_words=False, break_on_hyphens=False
+    )
+    return wrapper.fill(safe_text(text)) + "\n"

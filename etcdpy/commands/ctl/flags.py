@@ -1,0 +1,223 @@
+"""The flags of all `etcdpyctl` commands, with the defaults and descriptions of etcdctl.
+
+This module imports nothing large, so that a command line is parsed before the client library is loaded.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from etcdpy.commands.commandline.parser import Flag, Seconds
+
+# Environment variable that stops the gRPC library from logging failed handshakes. It must be set before
+# `grpc` is imported.
+LIBRARY_LOG: Final = ("GRPC_VERBOSITY", "NONE")
+
+GLOBAL: Final = (
+    Flag("endpoints", ("127.0.0.1:2379",), "gRPC endpoints"),
+    Flag("debug", False, "enable client-side debug logging"),
+    Flag("write-out", "simple", "set the output format (fields, json, protobuf, simple, table)", short="w"),
+    Flag("hex", False, "print byte strings as hex encoded strings"),
+    Flag("dial-timeout", Seconds(2), "dial timeout for client connections"),
+    Flag("command-timeout", Seconds(5), "timeout for short running command (excluding dial timeout)"),
+    Flag("keepalive-time", Seconds(2), "keepalive time for client connections"),
+    Flag("keepalive-timeout", Seconds(6), "keepalive timeout for client connections"),
+    Flag(
+        "max-request-bytes",
+        0,
+        "client-side request send limit in bytes (if 0, it defaults to 2.0 MiB (2 * 1024 * 1024).)",
+    ),
+    Flag(
+        "max-recv-bytes",
+        0,
+        'client-side response receive limit in bytes (if 0, it defaults to "math.MaxInt32")',
+    ),
+    Flag("insecure-transport", True, "disable transport security for client connections"),
+    Flag("insecure-discovery", True, "accept insecure SRV records describing cluster endpoints"),
+    Flag(
+        "insecure-skip-tls-verify",
+        False,
+        "skip server certificate verification "
+        "(CAUTION: this option should be enabled only for testing purposes)",
+    ),
+    Flag("cert", "", "identify secure client using this TLS certificate file"),
+    Flag("key", "", "identify secure client using this TLS key file"),
+    Flag("cacert", "", "verify certificates of TLS-enabled secure servers using this CA bundle"),
+    Flag(
+        "auth-jwt-token",
+        "",
+        "JWT token used for authentication (if this option is used, --user and --password should not be set)",
+    ),
+    Flag("user", "", "username[:password] for authentication (prompt if password is not supplied)"),
+    Flag(
+        "password",
+        "",
+        "password for authentication (if this option is used, --user option shouldn't include password)",
+    ),
+    Flag("discovery-srv", "", "domain name to query for SRV records describing cluster endpoints", short="d"),
+    Flag("discovery-srv-name", "", "service name to query when using DNS discovery"),
+)
+GET: Final = (
+    Flag("consistency", "l", "Linearizable(l) or Serializable(s)"),
+    Flag("order", "", "Order of results; ASCEND or DESCEND (ASCEND by default)"),
+    Flag("sort-by", "", "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION"),
+    Flag("limit", 0, "Maximum number of results"),
+    Flag("prefix", False, "Get keys with matching prefix"),
+    Flag("from-key", False, "Get keys that are greater than or equal to the given key using byte compare"),
+    Flag("rev", 0, "Specify the kv revision"),
+    Flag("keys-only", False, "Get only the keys"),
+    Flag("count-only", False, "Get only the count"),
+    Flag("print-value-only", False, 'Only write values when using the "simple" output format'),
+    Flag("min-create-rev", 0, "Minimum create revision"),
+    Flag("max-create-rev", 0, "Maximum create revision"),
+    Flag("min-mod-rev", 0, "Minimum modification revision"),
+    Flag("max-mod-rev", 0, "Maximum modification revision"),
+    Flag("stream", False, "Use the RangeStream RPC"),
+)
+PUT: Final = (
+    Flag("lease", "0", "lease ID (in hexadecimal) to attach to the key"),
+    Flag("prev-kv", False, "return the previous key-value pair before modification"),
+    Flag("ignore-value", False, "updates the key using its current value"),
+    Flag("ignore-lease", False, "updates the key using its current lease"),
+)
+DELETE: Final = (
+    Flag("prefix", False, "delete keys with matching prefix"),
+    Flag("prev-kv", False, "return deleted key-value pairs"),
+    Flag(
+        "from-key",
+        False,
+        "delete keys that are greater than or equal to the given key using byte compare",
+    ),
+    Flag("range", False, "delete range of keys"),
+)
+TIME_TO_LIVE: Final = (Flag("keys", False, "Get keys attached to this lease"),)
+KEEP_ALIVE: Final = (
+    Flag(
+        "once",
+        False,
+        "Resets the keep-alive time to its original value and cobrautl.Exits immediately",
+    ),
+)
+MEMBER_ADD: Final = (
+    Flag("peer-urls", "", "comma separated peer URLs for the new member."),
+    Flag("learner", False, "indicates if the new member is raft learner"),
+)
+MEMBER_UPDATE: Final = (Flag("peer-urls", "", "comma separated peer URLs for the updated member."),)
+MEMBER_LIST: Final = (Flag("consistency", "l", "Linearizable(l) or Serializable(s)"),)
+CLUSTER: Final = (Flag("cluster", False, "use all endpoints from the cluster member list"),)
+HASH: Final = (Flag("rev", 0, "maximum revision to hash (default: latest revision)"),)
+USER_ADD: Final = (
+    Flag("interactive", True, "Read password from stdin instead of interactive terminal"),
+    Flag("new-user-password", "", "Supply password from the command line flag"),
+    Flag("no-password", False, "Create a user without password (CN based auth only)"),
+)
+USER_PASSWORD: Final = (
+    Flag("interactive", True, "If true, read password from stdin instead of interactive terminal"),
+)
+USER_GET: Final = (Flag("detail", False, "Show permissions of roles granted to the user"),)
+GRANT: Final = (
+    Flag("prefix", False, "grant a prefix permission"),
+    Flag(
+        "from-key",
+        False,
+        "grant a permission of keys that are greater than or equal to the given key using byte compare",
+    ),
+)
+REVOKE: Final = (
+    Flag("prefix", False, "revoke a prefix permission"),
+    Flag(
+        "from-key",
+        False,
+        "revoke a permission of keys that are greater than or equal to the given key using byte compare",
+    ),
+)
+TXN: Final = (Flag("interactive", False, "Input transaction in interactive mode", short="i"),)
+WATCH: Final = (
+    Flag("interactive", False, "Interactive mode", short="i"),
+    Flag("prefix", False, "Watch on a prefix if prefix is set"),
+    Flag("rev", 0, "Revision to start watching"),
+    Flag("prev-kv", False, "get the previous key-value pair before the event happens"),
+    Flag("progress-notify", False, "get periodic watch progress notification from server"),
+)
+LOCK: Final = (Flag("ttl", 10, "timeout for session"),)
+ELECT: Final = (Flag("listen", False, "observation mode", short="l"),)
+MIRROR: Final = (
+    Flag("prefix", "", "Key-value prefix to mirror"),
+    Flag("rev", 0, "Specify the kv revision to start to mirror"),
+    Flag(
+        "max-txn-ops",
+        128,
+        "Maximum number of operations permitted in a transaction during syncing updates.",
+        unsigned=True,
+    ),
+    Flag(
+        "dest-prefix",
+        "",
+        "destination prefix to mirror a prefix to a different prefix in the destination cluster",
+    ),
+    Flag("no-dest-prefix", False, "mirror key-values to the root of the destination cluster"),
+    Flag(
+        "dest-cert",
+        "",
+        "Identify secure client using this TLS certificate file for the destination cluster",
+    ),
+    Flag("dest-key", "", "Identify secure client using this TLS key file"),
+    Flag("dest-cacert", "", "Verify certificates of TLS enabled secure servers using this CA bundle"),
+    Flag("dest-insecure-transport", True, "Disable transport security for client connections"),
+    Flag(
+        "dest-user",
+        "",
+        "Destination username[:password] for authentication (prompt if password is not supplied)",
+    ),
+    Flag(
+        "dest-password",
+        "",
+        "Destination password for authentication "
+        "(if this option is used, --user option shouldn't include password)",
+    ),
+)
+AFTER_CHECK: Final = (
+    Flag("auto-compact", False, "Compact storage with last revision after test is finished."),
+    Flag("auto-defrag", False, "Defragment storage after test is finished."),
+)
+PERF: Final = (
+    *AFTER_CHECK,
+    Flag(
+        "load",
+        "s",
+        "The performance check's workload model. "
+        "Accepted workloads: s(small), m(medium), l(large), xl(xLarge). Different workload models use "
+        "different configurations in terms of number of clients and expected throughput.",
+    ),
+    Flag("prefix", "/etcdctl-check-perf/", "The prefix for writing the performance check's keys."),
+)
+SCALE: Final = (
+    *AFTER_CHECK,
+    Flag(
+        "load",
+        "s",
+        "The datascale check's workload model. Accepted workloads: s(small), m(medium), l(large), xl(xLarge)",
+    ),
+    Flag("prefix", "/etcdctl-check-datascale/", "The prefix for writing the datascale check's keys."),
+)
+COMPACTION: Final = (
+    Flag("physical", False, "'true' to wait for compaction to physically remove all old revisions"),
+)
+DOCTOR: Final = (Flag("hash", False, "Also compare the hashes of all members, which reads their databases"),)
+ROLLBACK: Final = (
+    Flag("prefix", False, "Roll back all keys with this prefix"),
+    Flag("to-rev", 0, "Revision to roll back to"),
+    Flag("to-time", "", "Time instead of --to-rev, such as 2026-12-24T18:00:00Z; requires --from-backup"),
+    Flag("from-backup", "", "URL of an archive to read instead of the cluster's history"),
+    Flag("identity", (), "File with private age keys, for an encrypted archive"),
+    Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),
+    Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
+    Flag("dry-run", False, "Show the changes without making them"),
+    Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
+)
+USAGE: Final = (
+    Flag("depth", 2, "Number of levels below the prefix to show"),
+    Flag("separator", "/", "Separator between the levels of a key"),
+    Flag("prefixes", 20, "Number of prefixes to show, largest first"),
+    Flag("keys", 5, "Number of keys in the lists of largest and most rewritten keys"),
+)

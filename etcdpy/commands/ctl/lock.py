@@ -1,0 +1,205 @@
+"""The commands `lock` and `elect`, built on the client library's `Election`.
+
+The lock or leadership depends on a lease, and the commands exit with an error as soon as the lease is lost.
+As in etcdctl, they wait for the cluster without a timeout.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import signal
+import threading
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.election import Election
+from etcdpy.client.errors import EtcdError, NotHeld
+from etcdpy.client.lease_stream import LeaseStream
+from etcdpy.client.sync_async import SyncMixin, iterate_sync
+from etcdpy.client.waiting_line import LineCalls
+from etcdpy.client.watch_stream import WatchStream
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
+from etcdpy.commands.ctl import responses
+from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.watch import POLL_SECONDS, run_command
+from etcdpy.proto import kv_pb2 as kv
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+DEFAULT_TTL_SECONDS: Final = 60
+KEY_IS_GONE: Final = "mutex: session is expired"
+
+
+class LibraryCalls(LineCalls, SyncMixin):
+    """Runs the client library's methods over a command's connection, without a timeout."""
+
+    def __init__(self, client: CommandClient) -> None:
+        self._caller = client.caller
+        self._timeout = None
+        self._watch_stream = WatchStream(client.caller)
+        self._lease_stream = LeaseStream(client.caller)
+
+
+class Candidate:
+    """This process's entry in the wait queue of a lock or election. A lock has an empty proposal.
+
+    Methods raise CommandError. If the lease is lost, the message is `expired_text`.
+    """
+
+    def __init__(self, client: CommandClient, name: str, ttl: int, expired_text: str) -> None:
+        self._client = client
+        self._expired_text = expired_text
+        self._calls = LibraryCalls(client)
+        with _command_errors():
+            self.lease = self._calls.lease(ttl)
+        self.entry = Election(self._calls, _raw(name), ttl, self.lease)
+
+    def check(self) -> None:
+        """Raise an error unless the lease is held."""
+        if not self.lease.is_held:
+            raise CommandError(self._expired_text)
+
+    def wait_for_turn(self, proposal: str = "") -> BackgroundWork:
+        """Wait until our key is the oldest in the queue. Raise CommandError on SIGINT or SIGTERM."""
+        work = BackgroundWork(lambda: self._campaign(proposal))
+        if work.wait(self.check) == "signal":
+            # Revoking the lease leaves no key behind, even if the key's put is still in flight.
+            self._client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease.id))
+            raise CommandError("context canceled")
+        return work
+
+    def hold_until_signal(self, work: BackgroundWork) -> None:
+        """Print our key, wait for SIGINT or SIGTERM, then release the lock or leadership."""
+        response = self._client.call(rpcs.RANGE, pb.RangeRequest(key=self.entry.key), no_timeout=True)
+        if not response.kvs:
+            raise CommandError(KEY_IS_GONE)
+        self.check()
+        self._client.printer.show(responses.get(response, self._client.printer))
+        work.wait(self.check)
+        self.release()
+
+    def release(self) -> None:
+        """Delete our key within `--command-timeout`."""
+        self._calls._timeout = self._client.command_timeout
+        with _command_errors():
+            self.entry.resign()
+
+    def _campaign(self, proposal: str) -> None:
+        with _command_errors():
+            try:
+                self.entry.campaign(_raw(proposal))
+            except EtcdError:
+                self.check()
+                raise
+
+
+class BackgroundWork:
+    """Runs a function in a thread and waits until it returns or a signal arrives."""
+
+    def __init__(self, work: Callable[[], object]) -> None:
+        self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self._error: CommandError | None = None
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, lambda *_: self._events.put("signal"))
+
+        def run() -> None:
+            try:
+                work()
+            except CommandError as error:
+                self._error = error
+            self._events.put("done")
+
+        threading.Thread(target=run, daemon=True).start()
+
+    def wait(self, check: Callable[[], None] = lambda: None) -> str:
+        """Return the next event, `done` or `signal`. Raises the CommandError of `work` or of `check`."""
+        # Python runs signal handlers only between blocking calls, so poll with a short timeout.
+        while True:
+            try:
+                event = self._events.get(timeout=POLL_SECONDS)
+            except queue.Empty:
+                check()
+                continue
+            if event == "done" and self._error is not None:
+                raise self._error
+            check()
+            return event
+
+
+def lock(arguments: Sequence[str], options: Options) -> None:
+    """Acquire a lock and hold it while a command runs or, if none is given, until a signal arrives.
+
+    If the lock is lost, the command is terminated.
+    """
+    if not arguments:
+        text = "lock takes a lock name argument and an optional command to execute"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    client = open_client(options)
+    seconds = options.number("ttl")
+    candidate = Candidate(
+        client, arguments[0], seconds if seconds > 0 else DEFAULT_TTL_SECONDS, "session expired"
+    )
+    work = candidate.wait_for_turn()
+    if len(arguments) == 1:
+        candidate.hold_until_signal(work)
+        return
+    variables = {
+        "ETCD_LOCK_KEY": candidate.entry.key.decode("utf-8", "surrogateescape"),
+        "ETCD_LOCK_REV": str(candidate.entry._turn_revision),
+    }
+    code, failure = run_command(arguments[1:], variables, may_continue=lambda: candidate.lease.is_held)
+    candidate.check()
+    candidate.release()
+    if failure:
+        raise CommandError(failure, code or EXIT_ERROR)
+
+
+def elect(arguments: Sequence[str], options: Options) -> None:
+    """Campaign in an election and lead until a signal arrives. With `--listen`, only print the leaders."""
+    if len(arguments) not in (1, 2):
+        text = "elect takes one election name argument and an optional proposal argument"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    client = open_client(options)
+    is_observer = options.is_set("listen")
+    if len(arguments) == 1:
+        if not is_observer:
+            raise CommandError("no proposal argument but -l not set", EXIT_BAD_ARGUMENTS)
+        work = BackgroundWork(lambda: _print_leaders(client, arguments[0]))
+        if work.wait() == "done":
+            raise CommandError("elect: observer lost")
+        return
+    if is_observer:
+        raise CommandError("proposal given but -l is set", EXIT_BAD_ARGUMENTS)
+    candidate = Candidate(client, arguments[0], DEFAULT_TTL_SECONDS, "elect: session expired")
+    candidate.hold_until_signal(candidate.wait_for_turn(arguments[1]))
+
+
+def _print_leaders(client: CommandClient, name: str) -> None:
+    """Print the proposal of each new leader until an RPC fails."""
+    election = Election(LibraryCalls(client), _raw(name), DEFAULT_TTL_SECONDS, None)
+    with _command_errors():
+        for header, leader in iterate_sync(election._observe()):
+            response = pb.RangeResponse(
+                header=pb.ResponseHeader(**asdict(header)), kvs=[kv.KeyValue(**asdict(leader))]
+            )
+            client.printer.show(responses.get(response, client.printer))
+
+
+@contextlib.contextmanager
+def _command_errors() -> Iterator[None]:
+    """Convert the client library's errors to CommandError, with etcdctl's messages."""
+    try:
+        yield
+    except EtcdError as error:
+        raise CommandError(KEY_IS_GONE if isinstance(error, NotHeld) else go_error_text(error)) from error
+
+
+def _raw(argument: str) -> bytes:
+    return argument.encode("utf-8", "surrogateescape")

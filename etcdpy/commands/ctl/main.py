@@ -1,0 +1,115 @@
+"""Entry point of `etcdpyctl`: parses the command line, runs the command and reports errors.
+
+Also contains the commands that need no cluster: `version`, `completion` and `options`.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import signal
+import sys
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
+from etcdpy.commands.commandline.help import flag_lines, help_text, usage_text
+from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
+from etcdpy.commands.ctl.commands import ROOT
+from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
+from etcdpy.foundation.escaping import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+__all__ = ["ROOT", "main"]
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the command with `argv` (without the program's name) and return its exit code."""
+    # Like a Go program, exit without a traceback on SIGINT and when the reader of our output has exited.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    if hasattr(signal, "SIGPIPE"):  # not on Windows
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    forget_failures()
+    try:
+        invocation = _parse(sys.argv[1:] if argv is None else argv)
+        assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
+        invocation.command.run(invocation.arguments, invocation.options)
+    except HelpRequested as request:
+        hint = (
+            f'Use "{ROOT.name} options" for a list of global command-line options (applies to all commands).'
+        )
+        sys.stdout.write(f"{help_text(ROOT, request.command)}{hint}\n")
+    except UsageError as error:
+        return _report_usage_error(error)
+    except CommandError as error:
+        write_causes()
+        if str(error):
+            sys.stderr.write("Error: " + printable(str(error), keep="\n\t") + "\n")
+        return error.code
+    except UnicodeEncodeError:
+        # Do not print the exception, because its text could contain a password.
+        sys.stderr.write("Error: names, passwords and URLs must be UTF-8; convert the input to it\n")
+        return EXIT_ERROR
+    return 0
+
+
+def run() -> None:
+    """Run the console script. Exit at once instead of waiting for threads and open connections."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            # Like a Go program, write UTF-8 and LF on every platform
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
+    code = main()
+    try:
+        sys.stdout.flush()
+    except OSError:
+        code = code or EXIT_ERROR
+    sys.stderr.flush()
+    os._exit(code)
+
+
+def _parse(argv: Sequence[str]) -> Invocation:
+    """Parse a command line, which may name a deprecated command. Raises HelpRequested or UsageError."""
+    try:
+        return parse(ROOT, argv, by_prefix=True)
+    except (HelpRequested, UsageError) as error:
+        from etcdpy.commands.ctl import deprecated
+
+        if not deprecated.is_requested(error.command, argv):
+            raise
+    return parse(deprecated.command_tree(), argv, by_prefix=True)
+
+
+def _report_usage_error(error: UsageError) -> int:
+    """Print the error and the usage of the command; return the exit code."""
+    if str(error).startswith("Unknown help topic"):
+        sys.stderr.write(f"{error}\n{usage_text(ROOT, ROOT)}")
+        return 0
+    usage = f"{error.hint}\n" if error.command is None else usage_text(ROOT, error.command) + "\n"
+    sys.stderr.write(f"Error: {error}\n{usage}")
+    return EXIT_ERROR
+
+
+def version(arguments: Sequence[str], options: Options) -> None:
+    """Print the version of etcdpy and of the etcd API."""
+    from etcdpy.commands.commandline.version import version_text
+
+    sys.stdout.write(version_text(ROOT.name))
+
+
+def completion(arguments: Sequence[str], options: Options) -> None:
+    """Print the completion script of a shell."""
+    from etcdpy.commands.commandline.completion import completion_script, parse_shell
+
+    sys.stdout.write(completion_script(ROOT, parse_shell(ROOT, arguments)))
+
+
+def global_options(arguments: Sequence[str], options: Options) -> None:
+    """List the global flags, which help pages omit."""
+    lines = ["The following options can be passed to any command:", "", *flag_lines(ROOT.flags)]
+    sys.stdout.write("\n".join(lines) + "\n")
+
+
+if __name__ == "__main__":
+    run()

@@ -1,0 +1,141 @@
+"""The command `make-mirror`: copies keys to another cluster and keeps the copy up to date."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import TEXT_COMPACTED, EtcdError
+from etcdpy.client.etcdctl_settings import TlsOptions
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.ctl.client import create_client, go_error_text, open_client, read_credentials
+from etcdpy.commands.ctl.key_ranges import prefix_end
+from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.foundation.escaping import printable
+from etcdpy.proto import kv_pb2 as kv
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+PAGE_KEYS: Final = 1000
+REPORT_SECONDS: Final = 30.0
+
+
+class Mirror:
+    """Copies keys with a prefix from one cluster to another.
+
+    `copied` is the number of copied keys and events.
+    """
+
+    def __init__(
+        self, source: CommandClient, target: CommandClient, prefixes: tuple[bytes, bytes], ops_max: int
+    ) -> None:
+        self._source, self._target = source, target
+        self._prefix, self._new_prefix = prefixes
+        self._ops_max = max(ops_max, 1)
+        self.copied = 0
+
+    @property
+    def _range(self) -> tuple[bytes, bytes]:
+        return self._prefix or b"\0", prefix_end(self._prefix)
+
+    def _target_key(self, key: bytes) -> bytes:
+        return key.replace(self._prefix, self._new_prefix, 1)
+
+    def copy_all(self) -> int:
+        """Copy a consistent snapshot of all keys with the prefix, and return its revision."""
+        start, end = self._range
+        revision = 0
+        while True:
+            request = pb.RangeRequest(key=start, range_end=end, limit=PAGE_KEYS, revision=revision)
+            response = self._source.call(rpcs.RANGE, request, no_timeout=True)
+            revision = revision or response.header.revision
+            for pair in response.kvs:
+                put = pb.PutRequest(key=self._target_key(pair.key), value=pair.value)
+                self._target.call(rpcs.PUT, put, no_timeout=True)
+                self.copied += 1
+            if not response.more:
+                return revision
+            start = response.kvs[-1].key + b"\0"
+
+    def follow(self, revision: int) -> None:
+        """Copy all changes starting at `revision`, until the watch ends. Raises CommandError."""
+        start, end = self._range
+        watch = ResumingWatch(
+            self._source, pb.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
+        )
+        try:
+            for response in watch.responses():
+                if response.canceled:
+                    text = TEXT_COMPACTED if response.compact_revision else printable(response.cancel_reason)
+                    raise CommandError(text)
+                for operations in self._transactions(response.events):
+                    self._target.call(rpcs.TXN, pb.TxnRequest(success=operations), no_timeout=True)
+        except EtcdError as error:
+            raise CommandError(go_error_text(error)) from error
+
+    def _transactions(self, events: Iterable[kv.Event]) -> Iterator[list[pb.RequestOp]]:
+        """Group events into transactions and yield the operations of each.
+
+        Each revision becomes one transaction, or several if the revision has more than `ops_max` events.
+        """
+        batch: list[pb.RequestOp] = []
+        revision = 0
+        for event in events:
+            if batch and (event.kv.mod_revision > revision or len(batch) == self._ops_max):
+                yield batch
+                batch = []
+            revision = event.kv.mod_revision
+            batch.append(self._operation(event))
+            self.copied += 1
+        if batch:
+            yield batch
+
+    def _operation(self, event: kv.Event) -> pb.RequestOp:
+        key = self._target_key(event.kv.key)
+        if event.type == kv.Event.DELETE:
+            return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+        return pb.RequestOp(request_put=pb.PutRequest(key=key, value=event.kv.value))
+
+
+def make_mirror(arguments: Sequence[str], options: Options) -> None:
+    """Mirror keys until an error occurs. Print the number of copied keys every 30 seconds."""
+    if len(arguments) != 1:
+        raise CommandError("make-mirror takes one destination argument", EXIT_BAD_ARGUMENTS)
+    source = open_client(options)
+    tls = TlsOptions(
+        cert=options.text("dest-cert"),
+        key=options.text("dest-key"),
+        cacert=options.text("dest-cacert"),
+        insecure_transport=options.is_set("dest-insecure-transport"),
+    )
+    user = read_credentials(options, "dest-user", "dest-password")
+    target = create_client(source.options, (arguments[0],), tls, user, source.printer)
+    target.authenticate()
+    prefix, new_prefix = options.text("prefix"), options.text("dest-prefix")
+    if options.is_set("no-dest-prefix"):
+        if new_prefix:
+            text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
+            raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    elif not new_prefix:
+        new_prefix = prefix
+    prefixes = (prefix.encode("utf-8", "surrogateescape"), new_prefix.encode("utf-8", "surrogateescape"))
+    mirror = Mirror(source, target, prefixes, options.number("max-txn-ops"))
+    has_ended = threading.Event()
+    threading.Thread(target=_report_progress, args=(mirror, has_ended), daemon=True).start()
+    try:
+        revision = options.number("rev") or mirror.copy_all() + 1
+        mirror.follow(revision)
+    finally:
+        has_ended.set()
+
+
+def _report_progress(mirror: Mirror, has_ended: threading.Event) -> None:
+    while not has_ended.wait(REPORT_SECONDS):
+        write(f"{mirror.copied}\n")

@@ -1,0 +1,105 @@
+"""Prints the results of commands in the format that `--write-out` selects."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
+from etcdpy.commands.commandline.go_text import json_text
+from etcdpy.commands.commandline.table import table_text
+from etcdpy.foundation.escaping import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from etcdpy.proto import kv_pb2 as kv
+
+    # A table's column headings and rows.
+    Table = tuple[list[str], list[list[str]]]
+
+__all__ = ["Output", "Printer", "write"]
+
+FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")
+
+
+@dataclass(frozen=True, slots=True)
+class Output:
+    """A command's result, with one render function per supported format. Only the selected one is called.
+
+    The `fields` function takes the value of `--hex` and yields lines.
+    """
+
+    simple: Callable[[], bytes | str] | None = None
+    json: Callable[[], object] | None = None
+    fields: Callable[[bool], Iterator[str]] | None = None
+    protobuf: Callable[[], bytes] | None = None
+    table: Callable[[], Table] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Printer:
+    """The selected output format, with the flags that change it: `--hex` and `--print-value-only`."""
+
+    format: str = "simple"
+    hex: bool = False
+    values_only: bool = False
+
+    def check_format(self) -> None:
+        """Raise CommandError if the output format is unknown."""
+        if self.format not in FORMATS:
+            raise CommandError("unsupported output format", EXIT_BAD_FEATURE)
+
+    def show(self, output: Output) -> None:
+        """Write a result to standard output.
+
+        Raises CommandError if this result does not support the format. Like etcdctl, a command detects that
+        only after the server has processed the request.
+        """
+        text: bytes | str | None = None
+        if self.format == "simple" and output.simple is not None:
+            text = output.simple()
+        elif self.format == "json" and output.json is not None:
+            text = json_text(output.json()) + "\n"
+        elif self.format == "fields" and output.fields is not None:
+            text = "".join(f"{line}\n" for line in output.fields(self.hex))
+        elif self.format == "protobuf" and output.protobuf is not None:
+            text = output.protobuf()
+        elif self.format == "table" and output.table is not None:
+            headings, rows = output.table()
+            text = table_text(headings, [[printable(cell) for cell in row] for row in rows])
+        if text is None:
+            raise CommandError(f"{self.format} not supported as output format", EXIT_BAD_FEATURE)
+        write(text)
+
+    def format_pair(self, pair: kv.KeyValue) -> bytes:
+        """Return a key and its value in the simple format: one line each."""
+        key, value = (_hex(pair.key), _hex(pair.value)) if self.hex else (pair.key, pair.value)
+        return value + b"\n" if self.values_only else b"%b\n%b\n" % (key, value)
+
+    def format_pairs(self, pairs: Iterable[kv.KeyValue]) -> bytes:
+        """Return key-value pairs in the simple format."""
+        return b"".join(map(self.format_pair, pairs))
+
+
+def write(text: bytes | str) -> None:
+    """Write to standard output and flush it, because another program may be waiting for the output.
+
+    Raises CommandError.
+    """
+    data = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
+    try:
+        sys.stdout.flush()
+        sys.stdout.buffer.write(data)
+        sys.stdout.buffer.flush()
+    except OSError as error:
+        if error.errno in (errno.EPIPE, errno.EINVAL):  # a broken pipe on Windows, which has no SIGPIPE
+            os._exit(EXIT_ERROR)
+        raise CommandError(f"write /dev/stdout: {(error.strerror or '').lower()}") from error
+
+
+def _hex(value: bytes) -> bytes:
+    return "".join(f"\\x{byte:02x}" for byte in value).encode()

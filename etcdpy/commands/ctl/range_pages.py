@@ -1,0 +1,53 @@
+"""Reads all keys with a prefix in small pages, to keep each request cheap for the server."""
+
+from __future__ import annotations
+
+from os.path import commonprefix
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.ctl.key_ranges import prefix_end
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.usage.sums import NAME_BYTES_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+    Read = Callable[[pb.RangeRequest], pb.RangeResponse]
+
+# Value sizes are unknown in advance, so the page limit starts small and shrinks after large values.
+PAGE_KEYS_FIRST: Final = 4
+PAGE_KEYS_MAX: Final = 256
+PAGE_BYTES: Final = 2 << 20
+# Narrow the requested key range if it contains more keys than this.
+RANGE_KEYS_MAX: Final = 4096
+FIRST_KEY: Final = b"\0"
+
+
+def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequence[KeyValue]]:
+    """Yield all keys with a prefix in order, page by page. `keys_max` overrides `PAGE_KEYS_MAX`.
+
+    etcd visits every key in a range to count them, regardless of the limit. Each request therefore covers
+    only the keys that share their first `width` bytes with the last key read. This window narrows when it
+    contains too many keys and widens when it is exhausted.
+    """
+    last, width, limit = prefix, len(prefix), PAGE_KEYS_FIRST
+    start, final_end = prefix or FIRST_KEY, prefix_end(prefix)
+    while True:
+        end = prefix_end(last[:width])
+        response = read(pb.RangeRequest(key=start, range_end=end, limit=limit))
+        if response.kvs:
+            yield response.kvs
+            fitting = len(response.kvs) * PAGE_BYTES // response.ByteSize()
+            limit = max(1, min(2 * limit, fitting, keys_max or PAGE_KEYS_MAX))
+        if response.more:
+            last = response.kvs[-1].key
+            start = last + b"\0"
+            if response.count > RANGE_KEYS_MAX:
+                shared = len(commonprefix([response.kvs[0].key, last]))  # noqa: RUF071 - keys are not paths
+                width = min(max(shared, width + 1), len(last), NAME_BYTES_MAX)
+        elif end == final_end:
+            return
+        else:
+            start, width = end, width - 1

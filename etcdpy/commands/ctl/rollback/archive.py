@@ -1,0 +1,158 @@
+"""Reads the rollback target from a backup archive, after verifying that the archive is this cluster's."""
+
+from __future__ import annotations
+
+import time
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.rollback.evidence import OtherHistory, check_keys, check_position
+from etcdpy.commands.ctl.rollback.request import Target
+from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
+from etcdpy.foundation.text_input import unwrap
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog, time_text
+from etcdpy.operations.backup.encryption import Identities
+from etcdpy.operations.backup.errors import BackupError, NotRestorableError, SettingError, WrongKeyError
+from etcdpy.operations.backup.moments import Moment, choose_files, parse_time
+from etcdpy.operations.backup.retrying_store import RetryingStore
+from etcdpy.operations.backup.store import open_store
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from contextlib import AbstractContextManager
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.rollback.history import History
+    from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.operations.backup.replay import Replay
+    from etcdpy.state.mvcc import Store
+
+# How long to wait for the target to reach the archive: three upload intervals.
+UPLOAD_WAIT_S: Final = 15.0
+UPLOAD_POLL_S: Final = 1.0
+UNCONFIRMED: Final = (
+    "No key confirms that the archive is this cluster's, because the cluster has compacted its revisions and "
+    "has none of its keys. The cluster id matches, but any cluster with the same flags has that id."
+)
+
+
+@contextmanager
+def open_archive(history: History, options: Options) -> Iterator[tuple[Target, Iterable[KeyValue]]]:
+    """Yield the rollback target selected by the flags, and its keys. Raises CommandError or EtcdError."""
+    if not is_unix():
+        raise CommandError(NEEDS_UNIX.format("--from-backup"))
+    try:
+        if "to-time" in options.given:
+            moment = Moment(time_ns=parse_time(options.text("to-time")))
+        else:
+            moment = Moment(revision=options.number("to-rev"))
+        identities = Identities.from_files(map(Path, options.texts("identity")))
+        store = RetryingStore(open_store(unwrap(options.text("from-backup"))))
+        archive = Archive(store, identities=identities)
+        timeline = _find_moment(history, archive, unwrap(options.text("timeline")), moment)
+        try:
+            is_confirmed = _check_end(history, timeline, choose_files(timeline, moment).revision)
+            with _replayed(timeline, moment) as replay:
+                read = partial(_read, replay.store)
+                is_confirmed |= check_keys(history, read, replay.revision)
+                if not is_confirmed and "timeline" not in options.given:
+                    raise NotRestorableError(f"{UNCONFIRMED} To use it anyway, pass --timeline={timeline.id}")
+                notes = tuple(_notes(replay, moment, is_confirmed=is_confirmed))
+                yield Target(replay.revision, timeline.id, notes), history.selection.read(read)
+        except OtherHistory as error:
+            raise CommandError(_refusal(timeline, error)) from None
+    except BackupError as error:
+        code = EXIT_BAD_ARGUMENTS if isinstance(error, SettingError) else EXIT_ERROR
+        raise CommandError(str(error), code) from error
+
+
+def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
+    """Return the timeline that contains `moment`.
+
+    If the cluster is ahead of the archive, wait up to `UPLOAD_WAIT_S` until the archive contains `moment` and
+    ends at a revision that the cluster has not compacted, so that the two can be compared.
+    """
+    current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
+    with Progress("Reading the archive", in_bytes=False):
+        while True:
+            timeline = _choose_timeline(history, Catalog(archive), timeline_id)
+            end = timeline.newest()
+            if end is None or end.revision >= current:
+                return timeline
+            has_moment = end.revision >= (moment.revision or 0) and end.time_ns >= (moment.time_ns or 0)
+            is_late = time.monotonic() >= deadline
+            if has_moment and (is_late or history.has(end.revision)):
+                return timeline
+            if is_late:
+                raise NotRestorableError(
+                    f"the archive ends before that moment, and the cluster is at revision {current}; "
+                    f"`etcdpyctl doctor` shows whether the backup works\n{timeline.describe()}"
+                )
+            time.sleep(UPLOAD_POLL_S)
+
+
+def _choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
+    """Return the timeline `timeline_id` or, if that is empty, the only one that matches the cluster."""
+    candidates = [one for one in catalog.timelines if not one.is_empty]
+    if timeline_id or not candidates:
+        candidates = [catalog.choose_timeline(timeline_id or None)]
+    possible, refusals = [], []
+    for timeline in candidates:
+        try:
+            check_position(history, timeline)
+        except OtherHistory as error:
+            refusals.append(_refusal(timeline, error))
+        else:
+            possible.append(timeline)
+    if not possible:
+        raise NotRestorableError("\n".join(refusals))
+    if len(possible) > 1:
+        problem = "several timelines can be this cluster's; choose one with --timeline"
+        raise NotRestorableError("\n".join([problem, *(one.describe() for one in possible)]))
+    return possible[0]
+
+
+def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool:
+    """Compare the archive's latest state with the cluster. Return whether the keys confirm a match.
+
+    The latest revision is the one that the cluster is least likely to have compacted.
+    """
+    end = timeline.newest()
+    if end is None or end.revision == target:
+        return False
+    # Later files may be unreadable or encrypted for another key. The target does not depend on them.
+    with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment()) as replay:
+        return check_keys(history, partial(_read, replay.store), replay.revision)
+    return False
+
+
+def _replayed(timeline: TimelineCatalog, moment: Moment) -> AbstractContextManager[Replay]:
+    from etcdpy.operations.backup.replay import replayed  # imported late because it requires Unix
+
+    return replayed(timeline, moment, progress=Progress)
+
+
+def _read(store: Store, request: pb.RangeRequest) -> pb.RangeResponse:
+    found = store.range(request.key, request.range_end, limit=request.limit)
+    return pb.RangeResponse(kvs=map(KeyValue.FromString, found.kvs), more=found.count > len(found.kvs))
+
+
+def _notes(replay: Replay, moment: Moment, *, is_confirmed: bool) -> Iterator[str]:
+    when = time_text(replay.mark.time_ns)
+    yield f"The archive's timeline {replay.timeline.id} had revision {replay.revision} by {when}."
+    if moment.time_ns is not None and replay.mark.is_approximate:
+        yield "Times near this one are approximate: the member was catching up, so the writes were earlier."
+    yield from (f"Warning: {warning}." for warning in replay.time_warnings)
+    if not is_confirmed:
+        yield UNCONFIRMED
+
+
+def _refusal(timeline: TimelineCatalog, error: OtherHistory) -> str:
+    return f"timeline {timeline.id} of the archive is not the history of this cluster: {error}"

@@ -1,0 +1,106 @@
+"""Verifies that a timeline in a backup archive belongs to the running cluster.
+
+The cluster id is not enough: a cluster that is restored or bootstrapped again with the same flags gets the
+same id, but its revisions refer to different writes. The Raft index and the keys are therefore compared too.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import CompactedError, PermissionDenied
+from etcdpy.commands.ctl.rollback.history import History, Selection, side_by_side
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from etcdpy.commands.ctl.range_pages import Read
+    from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+# Limits of the sample from the start of the keyspace that is compared in addition to the selected keys.
+SAMPLE_KEYS: Final = 10_000
+SAMPLE_BYTES: Final = 32 << 20
+ALL_KEYS: Final = Selection(b"", is_prefix=True)
+
+
+class OtherHistory(Exception):
+    """The timeline is inconsistent with the cluster. The message gives the reason."""
+
+
+def check_position(history: History, timeline: TimelineCatalog) -> None:
+    """Check a timeline's cluster id, last revision and Raft index. Raises OtherHistory or EtcdError."""
+    end, header = timeline.newest(), history.header()
+    if (archived_id := timeline.timeline.cluster_id) != header.cluster_id:
+        raise OtherHistory(f"it is of cluster {archived_id:x}, and this is cluster {header.cluster_id:x}")
+    if end is None:
+        return
+    if end.revision > header.revision:
+        raise OtherHistory(f"it goes up to revision {end.revision}, and the cluster is at {header.revision}")
+    with suppress(PermissionDenied):  # some etcd releases restrict Status to root
+        status = history.client.try_call(rpcs.STATUS, pb.StatusRequest())
+        index, revision = max(status.raftIndex, status.raftAppliedIndex), status.header.revision
+        # Every revision needs at least one Raft entry. A restore resets the index and may bump the revision.
+        if revision >= end.revision and index - end.index < revision - end.revision:
+            raise OtherHistory(
+                f"it has revision {end.revision} at raft index {end.index}, "
+                f"which cannot lead to the cluster's revision {revision} at index {index}"
+            )
+
+
+def check_keys(history: History, read: Read, revision: int) -> bool:
+    """Compare the archive's keys at `revision` with the cluster. Return whether they confirm a match.
+
+    Raises:
+        OtherHistory, EtcdError
+    """
+    try:
+        if history.has(revision):
+            _compare_all(history, read, revision, revision)
+            return True
+    except CompactedError:
+        pass
+    return _compare_all(history, read, revision, history.header().revision)
+
+
+def _compare_all(history: History, read: Read, revision: int, later: int) -> bool:
+    """Compare the archive at `revision` with the cluster at `later`. Return whether any key matches."""
+    is_confirmed = False
+    for key, archived, live in side_by_side(history.selection.read(read), history.pairs(later)):
+        is_confirmed |= _compare(key, archived, live, revision, later)
+    if history.selection == ALL_KEYS:
+        return is_confirmed
+    with suppress(PermissionDenied):
+        sample, size = side_by_side(ALL_KEYS.read(read), History(history.client, ALL_KEYS).pairs(later)), 0
+        for key, archived, live in islice(sample, SAMPLE_KEYS):
+            is_confirmed |= _compare(key, archived, live, revision, later)
+            size += 0 if live is None else live.ByteSize()
+            if size > SAMPLE_BYTES:
+                break
+    return is_confirmed
+
+
+def _compare(key: bytes, archived: KeyValue | None, live: KeyValue | None, revision: int, later: int) -> bool:
+    """Check that a key's state in the cluster at `later` can follow from its archived state at `revision`.
+
+    Return True if so, and False if the cluster's state is inconclusive. Raise OtherHistory on a
+    contradiction.
+    """
+    if later == revision or (live is not None and live.mod_revision <= revision):
+        is_possible = archived == live
+    elif live is not None and live.create_revision <= revision:
+        is_possible = (
+            archived is not None
+            and archived.create_revision == live.create_revision
+            and archived.version < live.version
+        )
+    else:
+        return False
+    if not is_possible:
+        raise OtherHistory(
+            f"at revision {revision}, the cluster had a different state of the key {key_label(key)}"
+        )
+    return True

@@ -1,0 +1,137 @@
+"""Probes the server's transaction limits and the user's write permissions before anything is written.
+
+No RPC reports the server's `--max-txn-ops` or `--max-request-bytes`, so these functions send transactions
+whose condition is never true. The server still checks their size and permissions.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError, PermissionDenied
+from etcdpy.client.sync_async import run_sync
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from etcdpy.commands.ctl.rollback.history import History
+    from etcdpy.commands.ctl.rollback.plan import Plan
+
+# Largest rollback (operations and bytes) that is attempted as a single transaction.
+OPERATIONS_MAX: Final = 4096
+SINGLE_BYTES_MAX: Final = 8 << 20
+# Size limit per transaction when several are needed, so that other clients' writes are not delayed for long.
+BYTES_MAX: Final = 1 << 20
+_TOO_MANY: Final = "too many operations"
+_TOO_LARGE: Final = ("request is too large", "message larger than max")
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """The maximum operations and bytes per transaction. A change larger than `size` is sent alone."""
+
+    operations: int
+    size: int
+
+    def divide(self, sizes: Iterable[int]) -> Iterator[int]:
+        """Split changes with the given sizes into transactions, and yield the number of changes in each."""
+        count = total = 0
+        for size in sizes:
+            if count and (count == self.operations or total + size > self.size):
+                yield count
+                count = total = 0
+            count, total = count + 1, total + size
+        if count:
+            yield count
+
+
+def exceeds_limit(error: EtcdError) -> bool:
+    """Return whether a request was refused for its size or for its number of operations."""
+    return any(text in error.text for text in (_TOO_MANY, *_TOO_LARGE))
+
+
+def find_limits(history: History, plan: Plan) -> Limits:
+    """Return limits that the server accepts, preferring a single transaction for the whole plan.
+
+    The plan must have a pending change. Raises EtcdError.
+    """
+    key, _ = plan.pending_bounds()
+    count = total = largest = 0
+    for size in plan.pending_sizes():
+        count, total, largest = count + 1, total + size, max(largest, size)
+
+    def is_too_many(operations: int) -> bool:
+        return not _fits(history, pb.TxnRequest(compare=[_never(key)] * operations))
+
+    def is_too_large(size: int) -> bool:
+        # The server checks the size only of requests with a write. Use a delete: a put could raise the
+        # NOSPACE alarm.
+        padding = pb.Compare(key=key, target=pb.Compare.VALUE, value=bytes(max(size - 3 * len(key), 0)))
+        return not _fits(history, pb.TxnRequest(compare=[_never(key), padding], success=[_deletion(key)]))
+
+    operations = min(count, OPERATIONS_MAX)
+    if is_too_many(operations):
+        operations = max(bisect_left(range(operations), True, 1, key=is_too_many) - 1, 1)
+    if operations == 1:
+        return Limits(1, 0)
+    if operations == count and total <= SINGLE_BYTES_MAX and not is_too_large(total):
+        return Limits(operations, total)
+    size = min(BYTES_MAX, operations * largest, total - 1)
+    while size and is_too_large(size):
+        size //= 2
+    return Limits(operations, size)
+
+
+def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | None:
+    """Return a pending key that the user lacks permission to write, or None. Raises EtcdError."""
+
+    def may_write(keys: list[bytes], end: bytes = b"") -> bool:
+        request = pb.TxnRequest(compare=[_never(keys[0])], success=[_deletion(key, end) for key in keys])
+        try:
+            _send(history, request)
+        except PermissionDenied:
+            return False
+        except EtcdError as error:
+            if not exceeds_limit(error):  # `Writer` reports oversized keys later
+                raise
+        return True
+
+    first, last = plan.pending_bounds()
+    if may_write([first], b"" if first == last else last + b"\0"):
+        return None
+    changes = plan.pending()
+    for count in limits.divide(plan.pending_sizes()):
+        keys = [change.key for change in islice(changes, count)]
+        if not may_write(keys):
+            return next((key for key in keys if not may_write([key])), keys[0])
+    return None
+
+
+def _fits(history: History, request: pb.TxnRequest) -> bool:
+    try:
+        _send(history, request)
+    except PermissionDenied:  # the server checks permissions after the limits
+        return True
+    except EtcdError as error:
+        if exceeds_limit(error):
+            return False
+        raise
+    return True
+
+
+def _send(history: History, request: pb.TxnRequest) -> None:
+    # Safe to retry, because a probe's writes depend on a comparison that is never true.
+    run_sync(history.client.caller.call(rpcs.TXN, request, repeatable=True))
+
+
+def _never(key: bytes) -> pb.Compare:
+    return pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.LESS, mod_revision=0)
+
+
+def _deletion(key: bytes, end: bytes = b"") -> pb.RequestOp:
+    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key, range_end=end))

@@ -1,0 +1,194 @@
+"""Watches all writes after the baseline and records them in the rollback plan.
+
+A transaction's comparison detects every change to a key, with one exception: a key that was created and then
+deleted looks as if it never existed. Only a watch detects that case. The watch also reveals what an
+interrupted run wrote, and the outcome of a transaction whose response was lost.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+import time
+from collections import Counter
+from typing import TYPE_CHECKING, Final, Self
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
+from etcdpy.client.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
+from etcdpy.client.sync_async import run_sync
+from etcdpy.commands.ctl.streams import RETRY_SECONDS, BidirectionalStream
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.commands.ctl.rollback.history import History
+    from etcdpy.commands.ctl.rollback.plan import Change, Plan
+    from etcdpy.proto.kv_pb2 import Event
+
+# Interval between progress requests. They are repeated because a server ignores them while the watch lags.
+PROGRESS_INTERVAL_S: Final = 0.1
+# How long to wait for events after a progress notification, which can overtake them before etcd 3.5.13. etcd
+# sends a lagging watch its events every 100 ms.
+OVERTAKEN_S: Final = 0.3
+# Minimum timeout for a stalled watch: long enough for keepalive to replace a connection to a frozen member.
+SILENCE_S_MIN: Final = 30.0
+
+
+class Attempt:
+    """An unanswered rollback transaction, and the writes to its keys that the watch has reported.
+
+    Attributes:
+        first_writes: the revision of the first reported write to each key.
+    """
+
+    def __init__(self, changes: Sequence[Change]) -> None:
+        self._mod_revisions = {change.key: change.mod_revision for change in changes}
+        self.first_writes: dict[bytes, int] = {}
+        self._matches: Counter[int] = Counter()
+
+    def record(self, event: Event, *, is_restored: bool) -> None:
+        """Record a watch event, ignoring keys that are not in this transaction."""
+        pair = event.kv
+        if (mod_revision := self._mod_revisions.get(pair.key)) is not None:
+            is_first = self.first_writes.setdefault(pair.key, pair.mod_revision) == pair.mod_revision
+            # After an earlier write, our comparison can succeed only if the key was absent at the baseline
+            # and has been deleted again.
+            if is_restored and (is_first if mod_revision else pair.version == 1):
+                self._matches[pair.mod_revision] += 1
+
+    def find_revision(self) -> int:
+        """Return the first revision that has all writes of this transaction, or 0."""
+        return next((one for one, count in self._matches.items() if count == len(self._mod_revisions)), 0)
+
+
+class PlanWatch:
+    """Runs the watch in a thread during a `with` block, so that it keeps up while the user reads the preview.
+
+    Leaving the block joins the thread, so the client and the plan can be closed afterwards.
+
+    Attributes:
+        lock: must be held to use the plan, `attempts` or `revision`.
+        attempts: the unanswered transactions, which also receive each event.
+        revision: all writes up to this revision are recorded.
+    """
+
+    def __init__(self, history: History, plan: Plan, baseline: int) -> None:
+        self.lock = threading.Condition()
+        self.attempts: list[Attempt] = []
+        self.revision = baseline
+        self._history = history
+        self._client = history.client
+        self._plan = plan
+        self._stream: BidirectionalStream | None = None
+        self._progress_revision = 0
+        self._last_event_at = 0.0
+        self._error: EtcdError | sqlite3.Error | None = None
+        self._closed = threading.Event()
+        self._watcher = threading.Thread(target=self._run, name="rollback-watch", daemon=True)
+
+    def __enter__(self) -> Self:
+        self._watcher.start()
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        with self.lock:
+            self._closed.set()
+            if self._stream is not None:
+                self._stream.close()
+        self._watcher.join()
+
+    def wait_for(self, is_recorded: Callable[[], object]) -> None:
+        """Wait for an event that is known to exist. Raises EtcdError, or the error that ended the watch."""
+        silence_s, started = max(self._client.command_timeout, SILENCE_S_MIN), time.monotonic()
+        with self.lock:
+            while not is_recorded():
+                self.check()
+                left_s = max(started, self._last_event_at) + silence_s - time.monotonic()
+                if left_s <= 0:
+                    raise DeadlineExceeded("the watch has stalled", Code.DEADLINE_EXCEEDED)
+                self.lock.wait(left_s)
+
+    def catch_up(self) -> None:
+        """Wait until all writes up to the current revision are recorded (best effort). Raises EtcdError.
+
+        etcd's gRPC proxy sends no progress notifications, so writes can be missed. `Writer` corrects for
+        them.
+        """
+        current, started = self._history.header().revision, time.monotonic()
+        with self.lock:
+            while self.revision < current:
+                self.check()
+                has_progress = self._progress_revision >= current
+                quiet_s = time.monotonic() - max(started, self._last_event_at)
+                if quiet_s >= (OVERTAKEN_S if has_progress else self._client.command_timeout):
+                    return
+                if self._stream is not None and not has_progress:
+                    self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                self.lock.wait_for(lambda: self.revision >= current, PROGRESS_INTERVAL_S)
+
+    def check(self) -> None:
+        """Raise the error that has ended the watch, if any."""
+        if self._error is not None:
+            raise self._error
+
+    def _run(self) -> None:
+        try:
+            self._keep_watching()
+        except (EtcdError, sqlite3.Error) as error:
+            with self.lock:
+                self._error = error
+                self.lock.notify_all()
+
+    def _keep_watching(self) -> None:
+        caller, refused_tokens = self._client.caller, 0
+        while not self._closed.is_set():
+            token = ""
+            try:
+                token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))
+                self._watch()
+            except EtcdError as error:
+                refused_tokens = refused_tokens + 1 if is_token_refused(error) else 0
+                if 0 < refused_tokens <= AUTHENTICATIONS_MAX:
+                    caller.discard_token(token)
+                    continue
+                if isinstance(error, WatchEnded) or not is_stream_interrupted(error):
+                    raise
+            self._closed.wait(RETRY_SECONDS)
+
+    def _watch(self) -> None:
+        """Open one stream and record its events until it ends. Raises EtcdError."""
+        selection = self._history.selection
+        request = pb.WatchCreateRequest(
+            key=selection.start, range_end=selection.end, start_revision=self.revision + 1, fragment=True
+        )
+        stream = BidirectionalStream(self._client, rpcs.WATCH)
+        try:
+            with self.lock:
+                if self._closed.is_set():
+                    return
+                stream.send(pb.WatchRequest(create_request=request))
+                self._stream = stream
+            for response in stream.responses():
+                with self.lock:
+                    self._record(response)
+                    self.lock.notify_all()
+        finally:
+            stream.close()
+
+    def _record(self, response: pb.WatchResponse) -> None:
+        if response.compact_revision:
+            raise CompactedError(TEXT_COMPACTED, Code.OUT_OF_RANGE)
+        if response.canceled:
+            raise WatchEnded(response.cancel_reason or "the server has cancelled the watch")
+        for event in response.events:
+            is_restored = self._plan.record(event)
+            for attempt in self.attempts:
+                attempt.record(event, is_restored=is_restored)
+        if response.events:
+            # If this response is a fragment, its last revision may be incomplete.
+            self.revision = response.events[-1].kv.mod_revision - response.fragment
+            self._last_event_at = time.monotonic()
+        elif not response.created:
+            self._progress_revision = response.header.revision

@@ -1,0 +1,153 @@
+"""Writes the pending changes of a plan, in transactions that fail if one of their keys has changed.
+
+A transaction with an unknown outcome is retried. If both copies arrive, the comparisons of the second one
+fail, with one exception: etcd cannot distinguish a deleted key from one that never existed. A delayed
+transaction that only creates keys therefore succeeds again if other clients have deleted all of those keys in
+the meantime.
+"""
+
+from __future__ import annotations
+
+import time
+from itertools import islice, tee
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
+from etcdpy.commands.ctl.rollback.limits import Limits, exceeds_limit
+from etcdpy.commands.ctl.rollback.plan import Action, Change, State
+from etcdpy.commands.ctl.rollback.plan_watch import Attempt
+from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.commands.ctl.client import CommandClient
+    from etcdpy.commands.ctl.rollback.plan import Plan
+    from etcdpy.commands.ctl.rollback.plan_watch import PlanWatch
+
+# Maximum number of consecutive failures. The total backoff is longer than a leader election.
+FAILURES_MAX: Final = 8
+
+
+class Writer:
+    """Sends one transaction at a time and uses the watch to determine the outcome for each key.
+
+    Attributes:
+        revisions: the revisions of the applied transactions.
+    """
+
+    def __init__(self, client: CommandClient, plan: Plan, watch: PlanWatch, limits: Limits) -> None:
+        self.revisions: set[int] = set()
+        self._client = client
+        self._plan = plan
+        self._watch = watch
+        self._limits = limits
+        self._first_id = 0
+        self._failures = 0
+
+    def write_next(self) -> int | None:
+        """Send one transaction. Return the number of keys written, or None at the end. Raises EtcdError."""
+        with self._watch.lock:
+            changes = self._next_changes()
+            attempt = Attempt(changes)
+            self._watch.attempts.append(attempt)
+        self.settle_lost_responses()
+        if not changes:
+            return None
+        self._watch.check()
+        try:
+            response = self._client.try_call(rpcs.TXN, _transaction(changes))
+        except EtcdError as error:
+            self._handle_error(error, attempt, changes)
+            return 0
+        self._failures = 0
+        if response.succeeded:
+            self._settle(attempt, response.header.revision)
+            return len(changes)
+        self._watch.wait_for(lambda: attempt.first_writes)
+        self._forget(attempt)
+        return 0
+
+    def _next_changes(self) -> list[Change]:
+        pending, measured = tee(self._plan.pending(self._first_id))
+        changes = list(islice(pending, next(self._limits.divide(change.size for change in measured), 0)))
+        if changes:
+            self._first_id = changes[0].id
+        return changes
+
+    def _handle_error(self, error: EtcdError, attempt: Attempt, changes: Sequence[Change]) -> None:
+        if not error.maybe_applied:
+            self._forget(attempt)
+        if not exceeds_limit(error):
+            self._pause_or_raise(error)
+            self._retry(self._watch.catch_up)
+        elif len(changes) > 1:  # another member may have lower limits
+            self._limits = Limits(len(changes) // 2, self._limits.size)
+        else:
+            with self._watch.lock:
+                self._plan.set_state(changes[0].id, State.TOO_LARGE)
+
+    def settle_lost_responses(self) -> None:
+        """Settle each unanswered transaction whose writes the watch has reported. Keep tracking the rest."""
+        with self._watch.lock:
+            found = [(attempt, attempt.find_revision()) for attempt in self._watch.attempts]
+        for attempt, revision in found:
+            if revision:
+                self._failures = 0
+                self._settle(attempt, revision)
+
+    def _settle(self, attempt: Attempt, revision: int) -> None:
+        """Record an applied transaction, and delete any keys that it should not have created.
+
+        Such a key was created and deleted just before the transaction, too late for the watch to report it.
+        """
+        self.revisions.add(revision)
+        self._watch.wait_for(lambda: self._watch.revision >= revision)
+        self._forget(attempt)
+        for key, first_write in attempt.first_writes.items():
+            if first_write < revision:
+                self._delete_again(key, revision)
+
+    def _delete_again(self, key: bytes, revision: int) -> None:
+        request = _transaction([Change(0, key, Action.DELETE, revision, 0, b"")])
+
+        def delete() -> None:
+            response = self._client.try_call(rpcs.TXN, request)
+            if response.succeeded:
+                self._watch.wait_for(lambda: self._watch.revision >= response.header.revision)
+
+        self._retry(delete)
+
+    def _forget(self, attempt: Attempt) -> None:
+        with self._watch.lock:
+            self._watch.attempts.remove(attempt)
+
+    def _retry(self, work: Callable[[], None]) -> None:
+        while True:
+            try:
+                work()
+            except EtcdError as error:
+                self._pause_or_raise(error)
+            else:
+                return
+
+    def _pause_or_raise(self, error: EtcdError) -> None:
+        self._failures += 1
+        may_pass = error.maybe_applied or isinstance(error, Unavailable) or "too many requests" in error.text
+        if not may_pass or isinstance(error, NoSpace) or self._failures >= FAILURES_MAX:
+            raise error
+        time.sleep(RETRY_SECONDS * (self._failures - 1))
+
+
+def _transaction(changes: Sequence[Change]) -> pb.TxnRequest:
+    request = pb.TxnRequest()
+    for change in changes:
+        request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=change.mod_revision)
+        operation = request.success.add()
+        if change.action is Action.DELETE:
+            operation.request_delete_range.key = change.key
+        else:
+            operation.request_put.key, operation.request_put.value = change.key, change.value
+    return request

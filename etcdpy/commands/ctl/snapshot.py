@@ -1,0 +1,84 @@
+"""The command `snapshot save`: writes the backend of one member to a file."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.printer import write
+from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.fsync import BackgroundSync, sync_file, sync_name
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from typing import BinaryIO
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+
+def save(arguments: Sequence[str], options: Options) -> None:
+    """Save a snapshot of one member. The file appears under its name only when it is complete."""
+    if len(arguments) != 1:
+        raise CommandError("snapshot save expects one argument <filename>", EXIT_BAD_ARGUMENTS)
+    path = arguments[0]
+    client = open_client(options)
+    endpoints = client.settings.endpoints
+    if len(endpoints) != 1:
+        text = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
+        raise CommandError(text, EXIT_INTERRUPTED)
+    temporary_path = f"{path}.part"
+    try:
+        with _open_temporary_file(temporary_path) as file:
+            version = _receive_snapshot(client, file, client.chosen_timeout)
+        os.replace(temporary_path, path)
+        sync_name(Path(path))
+    except (CommandError, OSError) as error:
+        with contextlib.suppress(OSError):
+            os.unlink(temporary_path)
+        if isinstance(error, CommandError):
+            raise
+        text = f"could not rename {temporary_path} to {path} ({(error.strerror or '').lower()})"
+        raise CommandError(text, EXIT_INTERRUPTED) from error
+    write(f"Snapshot saved at {path}\n")
+    if version:
+        write(f"Server version {printable(version)}\n")
+
+
+def _open_temporary_file(temporary_path: str) -> BinaryIO:
+    try:
+        return open(temporary_path, "wb")
+    except OSError as error:
+        text = f"could not open {temporary_path} (open {temporary_path}: {(error.strerror or '').lower()})"
+        raise CommandError(text, EXIT_INTERRUPTED) from error
+
+
+def _receive_snapshot(client: CommandClient, file: BinaryIO, timeout: float | None) -> str:
+    """Write the snapshot to a file and return the server's version, which is empty before etcd 3.6."""
+    size = 0
+    version = ""
+    try:
+        with Progress("Saving") as progress, BackgroundSync(Path(file.name)):
+            for response in client.receive(rpcs.SNAPSHOT, pb.SnapshotRequest(), timeout):
+                size += file.write(response.blob)
+                version = version or response.version
+                progress.total = size + response.remaining_bytes
+                progress.advance(len(response.blob))
+            file.flush()
+        sync_file(file.fileno())
+    except EtcdError as error:
+        raise CommandError(go_error_text(error), EXIT_INTERRUPTED) from error
+    except OSError as error:
+        raise CommandError(f"could not write {file.name} ({error.strerror})", EXIT_INTERRUPTED) from error
+    # The database size is a multiple of 512 bytes, and the stream ends with a 32-byte SHA-256 checksum.
+    if size % 512 != 32:
+        raise CommandError(f"sha256 checksum not found [bytes: {size}]", EXIT_INTERRUPTED)
+    return version

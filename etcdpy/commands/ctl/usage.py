@@ -1,0 +1,127 @@
+"""The command `usage`, which shows what takes up space in a member's database and how to free it."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError, Unimplemented
+from etcdpy.client.sync_async import iterate_sync
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.commandline.parser import Seconds
+from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.help_texts import NAME
+from etcdpy.commands.ctl.printer import Output, write
+from etcdpy.commands.ctl.usage_ranges import report_from_ranges
+from etcdpy.commands.ctl.usage_text import report_text
+from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.foundation.text_input import text_bytes
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
+from etcdpy.state.usage.json_report import report_json
+from etcdpy.state.usage.sums import check_request
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+# Defined here because the gRPC proxy forwards every RPC in `rpcs`, and a scan would show the proxy's clients
+# keys outside their namespace.
+SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResponse)
+FORMATS: Final = ("simple", "table", "json")
+# Flags that are copied into suggested commands. Passwords and tokens are excluded.
+CONNECTION_FLAGS: Final = (
+    *("endpoints", "discovery-srv", "discovery-srv-name", "cacert", "cert", "key", "user", "dial-timeout"),
+    *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify"),
+)
+
+
+def usage(arguments: Sequence[str], options: Options) -> None:
+    """Print the report of the first endpoint that responds."""
+    request = _parse_request(arguments, options)
+    client = open_client(options)
+    if client.printer.format not in FORMATS:
+        raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    # The scan has no timeout by default, so use a Status RPC to find a responsive endpoint first.
+    client.call(rpcs.STATUS, pb.StatusRequest())
+    endpoint = client.caller.current_endpoint.text
+    try:
+        report = _scan(client, endpoint, request)
+    except EtcdError as error:
+        raise CommandError(go_error_text(error)) from error
+    program = [NAME, *connection_flags(options)]
+    if client.printer.format == "json":
+        client.printer.show(Output(json=lambda: {"endpoint": endpoint, **report_json(report, program)}))
+    else:
+        is_table = client.printer.format == "table"
+        write(report_text(report, endpoint, program, has_borders=is_table, is_hex=client.printer.hex))
+
+
+def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
+    if len(arguments) > 1:
+        raise CommandError("usage command accepts one prefix at most", EXIT_BAD_ARGUMENTS)
+    request = UsageRequest(
+        prefix=text_bytes(arguments[0]) if arguments else b"",
+        separator=text_bytes(options.text("separator")),
+        depth=options.number("depth"),
+        prefixes_max=options.number("prefixes"),
+        keys_max=options.number("keys"),
+    )
+    try:
+        check_request(request)
+    except ValueError as error:
+        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from None
+    return request
+
+
+def _scan(client: CommandClient, endpoint: str, request: UsageRequest) -> UsageReport:
+    """Return the report from the Usage service, falling back to range requests. Raises EtcdError."""
+    is_terminal = sys.stderr.isatty()
+
+    def show_progress(keys: int) -> None:
+        if is_terminal:
+            sys.stderr.write(f"\r{keys:,} keys scanned")
+            sys.stderr.flush()
+
+    try:
+        return _receive_report(client, endpoint, request, show_progress)
+    except Unimplemented:
+        return report_from_ranges(client, endpoint, request, show_progress)
+    finally:
+        if is_terminal:
+            sys.stderr.write("\r\x1b[K")
+            sys.stderr.flush()
+
+
+def _receive_report(
+    client: CommandClient, endpoint: str, request: UsageRequest, show_progress: Callable[[int], None]
+) -> UsageReport:
+    timeout = client.chosen_timeout
+    report = None
+    for response in iterate_sync(client.caller.receive(SCAN, request, timeout=timeout, endpoint=endpoint)):
+        if response.HasField("report"):
+            report = response.report
+        else:
+            show_progress(response.scanned_keys)
+    if report is None:
+        raise CommandError("the scan ended without a report")
+    return report
+
+
+def connection_flags(options: Options) -> Iterator[str]:
+    """Yield the connection flags of this command line, for use in a suggested command."""
+    for name in CONNECTION_FLAGS:
+        if name in options.given:
+            match options.values[name]:
+                case tuple(texts):
+                    yield f"--{name}={','.join(map(hide_in_setting, texts))}"
+                case bool(is_set):
+                    yield f"--{name}={str(is_set).lower()}"
+                case Seconds() as seconds:
+                    yield f"--{name}={duration_text(seconds)}"
+                case value:
+                    yield f"--{name}={str(value).partition(':')[0] if name == 'user' else value}"

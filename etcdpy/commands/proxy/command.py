@@ -1,0 +1,33 @@
+"""Runs a subcommand of `etcdpy` with the help pages, usage errors and exit codes of etcd's subcommands."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
+from etcdpy.commands.commandline.help import help_text, usage_text
+from etcdpy.commands.commandline.parser import Command, HelpRequested, UsageError, parse
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+PROGRAM = "etcdpy"
+
+
+def run(command: Command, arguments: Sequence[str]) -> int:
+    """Run a subcommand of `etcdpy` with the arguments after its name and return the exit code."""
+    root = Command(PROGRAM, "etcd server", commands=(command,))
+    try:
+        invocation = parse(root, (command.name, *arguments))
+        assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
+        invocation.command.run(invocation.arguments, invocation.options)
+    except HelpRequested as request:
+        sys.stdout.write(help_text(root, request.command))
+    except UsageError as error:
+        sys.stderr.write(f"Error: {error}\n{usage_text(root, error.command or command)}\n{error}\n")
+        return EXIT_ERROR
+    except CommandError as error:
+        sys.stderr.write(f"{error}\n")
+        return error.code
+    return 0

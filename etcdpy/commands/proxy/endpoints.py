@@ -1,0 +1,117 @@
+"""Finds the endpoints that a proxy connects to, from `--endpoints` or from DNS SRV records.
+
+Without `--insecure-discovery`, a discovered member is used only if it serves TLS with a certificate that is
+valid for the `--discovery-srv` domain. As in etcd, `--endpoints` is the fallback if no discovered endpoint
+remains.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.parser import Flag
+from etcdpy.config.logs.logger import error_text
+from etcdpy.net.srv_records import DnsResolver, LookupFailed, find_client_endpoints
+from etcdpy.net.tls.contexts import ReloadingContext
+from etcdpy.net.tls.settings import Setup
+from etcdpy.net.tls.setups import LoggingObserver
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.net.srv_records import SrvResolver
+
+# The flags that `find_endpoints` reads.
+FLAGS: Final = (
+    Flag("endpoints", ("127.0.0.1:2379",), "comma-separated client endpoints of the cluster"),
+    Flag("discovery-srv", "", "DNS domain whose SRV records list the client endpoints"),
+    Flag("discovery-srv-name", "", "suffix of the service name in DNS discovery"),
+    Flag("insecure-discovery", False, "use discovered endpoints without verifying their certificates"),
+)
+VERIFICATION_TIMEOUT_S: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """The client address of a member.
+
+    Attributes:
+        url: the value from `--endpoints`, possibly without a scheme, or `https://HOST:PORT` from DNS.
+        priority: the SRV priority. Higher values are used only if no lower one is available.
+        weight: the relative share of connections among endpoints with the same priority.
+    """
+
+    url: str
+    priority: int = 0
+    weight: int = 0
+
+
+async def find_endpoints(
+    options: Options, ca_file: str, log: Logger, resolver: SrvResolver | None = None
+) -> list[Endpoint]:
+    """Return the endpoints selected by the command-line `FLAGS`.
+
+    Args:
+        ca_file: the CA file for verifying discovered endpoints; empty to use the system's CAs.
+
+    Raises:
+        CommandError: DNS has no records for the domain.
+    """
+    domain = options.text("discovery-srv")
+    found: list[Endpoint] = []
+    if domain:
+        suffix = options.text("discovery-srv-name")
+        try:
+            records = await find_client_endpoints(domain, suffix, resolver or DnsResolver())
+        except LookupFailed as error:
+            raise CommandError(str(error)) from error
+        found = [Endpoint(url, record.priority, record.weight) for url, record in records]
+        log.info("discovered cluster from SRV", srv_server=domain, endpoints=_urls(found))
+        if not options.is_set("insecure-discovery"):
+            found = await _select_verified(found, domain, ca_file, log)
+    return found or [Endpoint(url) for url in options.texts("endpoints")]
+
+
+def _urls(endpoints: Sequence[Endpoint]) -> list[str]:
+    return [endpoint.url for endpoint in endpoints]
+
+
+async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log: Logger) -> list[Endpoint]:
+    """Return the endpoints that have a valid certificate for `domain`, and log the rejected ones."""
+    log.info("validating discovered SRV endpoints", srv_server=domain, endpoints=_urls(found))
+    try:
+        context = ReloadingContext(
+            Setup(is_server=False, ca=ca_file or None), LoggingObserver(log, "CA file")
+        )
+    except OSError as error:
+        verified, problems = [], [str(error)]
+    else:
+        results = await asyncio.gather(*(_find_problem(one.url, domain, context) for one in found))
+        verified = [endpoint for endpoint, problem in zip(found, results, strict=True) if not problem]
+        problems = [problem for problem in results if problem]
+    fields = {"srv-server": domain, "endpoints": _urls(verified)}
+    if problems:
+        log.warn("failed to validate discovered endpoints", **fields, error=",".join(problems))
+    else:
+        log.info("using validated discovered SRV endpoints", **fields)
+    return verified
+
+
+async def _find_problem(url: str, domain: str, context: ReloadingContext) -> str:
+    """Return why an endpoint fails TLS verification, or an empty string if it passes."""
+    scheme, _, address = url.partition("://")
+    if scheme != "https":
+        return f'"{url}" is insecure'
+    host, _, port = address.rpartition(":")
+    try:
+        async with asyncio.timeout(VERIFICATION_TIMEOUT_S):
+            _, writer = await asyncio.open_connection(host, int(port), ssl=context, server_hostname=domain)
+    except OSError as error:  # includes TimeoutError and ssl.SSLError
+        return f'"{url}" failed to dial ({error_text(error)})'
+    writer.transport.abort()
+    return ""

@@ -1,0 +1,27 @@
+"""Adds the `--namespace` prefix to keys in requests and strips it from keys in responses.
+
+Clients of the proxy see only the keys under the prefix. This also applies to locks and elections. Role
+permissions and snapshots are not namespaced.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.request_decoding import discard_unknown_fields
+from etcdpy.client import namespace
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+
+class Namespace(namespace.Namespace):
+    """The client library's `Namespace`, adapted to requests encoded by arbitrary clients."""
+
+    def enter(self, request: Message) -> None:
+        """Add the prefix to all keys in a request, and discard its unknown protobuf fields.
+
+        Unknown fields might contain keys that the cluster understands, and those would escape the namespace.
+        """
+        discard_unknown_fields(request)
+        super().enter(request)

@@ -1,0 +1,92 @@
+"""The proxy's HTTP endpoints for health and metrics, covering both the proxy and the cluster."""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.http.health import health_response
+from etcdpy.client.errors import EtcdError, PermissionDenied
+from etcdpy.foundation.metrics import Family
+from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.responses import allow_method, error_response
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+
+    from etcdpy.client import AsyncClient
+    from etcdpy.commands.proxy.grpc.read_cache import ReadCache
+    from etcdpy.commands.proxy.grpc.watches import JoinedWatches
+    from etcdpy.net.http1.client import HttpClient
+    from etcdpy.net.http1.messages import Handler, Request
+
+TIMEOUT_S: Final = 1.0
+WATCH_TIMEOUT_S: Final = 3.0
+# The key that health checks read and watch. etcd's proxy uses the same key.
+KEY: Final = "a"
+
+
+def health_page(find_problem: Callable[[AsyncClient], Awaitable[str]], client: AsyncClient) -> Handler:
+    """Return a health check handler that reports healthy if `find_problem` returns an empty string."""
+
+    async def show(request: Request) -> Response:
+        return health_response(await find_problem(client))
+
+    return allow_method(show)
+
+
+async def read_problem(client: AsyncClient) -> str:
+    """Try a read from the cluster. Return the failure reason, or an empty string on success."""
+    try:
+        await client.within(TIMEOUT_S).get(KEY)
+    except PermissionDenied:
+        pass
+    except EtcdError as error:
+        return f"GET ERROR:{error}"
+    return ""
+
+
+async def proxy_problem(client: AsyncClient) -> str:
+    """Try a read and a watch on the cluster. Return the failure reason, or an empty string on success."""
+    problem = await read_problem(client)
+    if problem:
+        return problem
+    try:
+        async with client.within(WATCH_TIMEOUT_S).watch(KEY):
+            return ""
+    except PermissionDenied:
+        return ""
+    except EtcdError:
+        return "WATCH TIMEOUT"
+
+
+def member_page(client: AsyncClient, http: HttpClient, path: str, *, is_secure: bool) -> Handler:
+    """Return a handler that fetches `path` from a random member and relays the response."""
+
+    async def show(request: Request) -> Response:
+        endpoint = random.choice(client.endpoints)
+        url = endpoint if "://" in endpoint else f"{'https' if is_secure else 'http'}://{endpoint}"
+        try:
+            found = await http.request("GET", url, path, seconds=WATCH_TIMEOUT_S)
+        except OSError:
+            return error_response(500, "Internal server error")
+        return Response(found.status, found.body, found.headers.get("content-type", "text/plain"))
+
+    return show
+
+
+def proxy_families(watches: JoinedWatches, cache: ReadCache) -> Iterator[Family]:
+    """Yield the metrics of the proxy."""
+    for name, kind, text, value in (
+        (
+            "watchers_coalescing",
+            "gauge",
+            "Total number of current watchers coalescing",
+            watches.coalesced_watchers,
+        ),
+        ("events_coalescing", "counter", "Total number of events coalescing", watches.coalesced_events),
+        ("cache_keys", "gauge", "Total number of keys/ranges cached", len(cache)),
+        ("cache_hits", "gauge", "Total number of cache hits", cache.hits),
+        ("cache_misses", "gauge", "Total number of cache misses", cache.misses),
+    ):
+        yield Family.single(f"etcd_grpc_proxy_{name}_total", kind, text, value)

@@ -1,0 +1,92 @@
+"""The command `backup export`, which writes a point-in-time snapshot that `etcdutl` can restore."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.api.v2.extension import store_of
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import Progress, file_progress
+from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
+from etcdpy.commands.utl.backup.outcome import bump_to, contents_of, describe_replay, safe_revision
+from etcdpy.foundation.fsync import UNSUPPORTED, sync_file, sync_name
+from etcdpy.operations.backup.replay import replayed
+from etcdpy.storage import bolt
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.operations.backup.replay import Replay
+
+__all__ = ["export"]
+
+
+def export(arguments: Sequence[str], options: Options) -> None:
+    """Write the snapshot file atomically. Never overwrite an existing file."""
+    target, moment = Path(arguments[1]), read_moment(options)
+    _require_absent(target)
+    catalog = open_catalog(arguments[0], options)
+    timeline = catalog.choose_timeline(read_timeline_id(options))
+    with replayed(timeline, moment, parent=target.parent, progress=Progress) as replay:
+        has_v2 = any(directory.children for directory in store_of(replay.state).directories)
+        left_out = ["a snapshot cannot hold the keys of the v2 API; `backup restore` keeps them"]
+        outcome = describe_replay(catalog, replay, left_out if has_v2 else [])
+        revision = safe_revision(catalog)
+        bump = bump_to(replay, revision)
+        # Use a new cluster token: the old one would give the restored cluster the old cluster's id.
+        token = f"{timeline.id}-{replay.index}-{revision}"
+        _publish(_write_snapshot(replay, target), target)
+    command = shlex.join(
+        [
+            *(
+                "etcdutl",
+                "snapshot",
+                "restore",
+                os.path.join(".", target) if str(target)[0] == "-" else str(target),
+            ),
+            *(f"--bump-revision={bump}", "--mark-compacted", f"--initial-cluster-token={token}"),
+        ]
+    )
+    fields = outcome.fields | {"file": str(target), "bump_revision": bump, "command": command}
+    advice = "Restore it on each member with this command, adding the member's --data-dir and cluster flags:"
+    write_result(
+        options, fields, [f"Exported {outcome.moment} to {target}", *outcome.remarks, advice, f"  {command}"]
+    )
+
+
+def _require_absent(target: Path) -> None:
+    if os.path.lexists(target):
+        raise CommandError(f"{target} exists; nothing is exported over it")
+
+
+def _write_snapshot(replay: Replay, target: Path) -> Path:
+    path = replay.directory / "snapshot.db"
+    try:
+        with (
+            contents_of(replay) as contents,
+            file_progress("Writing the snapshot", path),
+            open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file,
+        ):
+            bolt.write_snapshot(file, contents.buckets)
+            file.flush()
+            sync_file(file.fileno())
+    except OSError as error:
+        raise CommandError(f"write {target}: {(error.strerror or str(error)).lower()}") from error
+    return path
+
+
+def _publish(written: Path, target: Path) -> None:
+    """Publish the file as `target`. Use a hard link, which unlike a rename fails if `target` exists."""
+    try:
+        os.link(written, target)
+    except OSError as error:
+        _require_absent(target)
+        if error.errno not in (errno.EPERM, *UNSUPPORTED):  # these errors mean no hard link support
+            raise
+        written.rename(target)
+    sync_name(target)

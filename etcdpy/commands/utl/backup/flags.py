@@ -1,0 +1,58 @@
+"""Flags shared by the `etcdpyutl backup` commands: the archive, the recovery target and the output format."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.foundation.escaping import printable
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.encryption import Identities
+from etcdpy.operations.backup.moments import Moment, parse_time
+from etcdpy.operations.backup.retrying_store import RetryingStore
+from etcdpy.operations.backup.store import open_store
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from etcdpy.commands.commandline.parser import Options
+
+__all__ = ["open_catalog", "read_moment", "read_timeline_id", "write_result"]
+
+
+def open_catalog(url: str, options: Options) -> Catalog:
+    """Open the archive at a URL and return its catalog."""
+    files = options.texts("identity") if "identity" in options.given else ()
+    store = RetryingStore(open_store(url), options.seconds("retry-timeout"))
+    archive = Archive(store, identities=Identities.from_files(map(Path, files)))
+    with Progress("Listing the archive", in_bytes=False):
+        return Catalog(archive)
+
+
+def read_timeline_id(options: Options) -> str | None:
+    return options.text("timeline") if "timeline" in options.given else None
+
+
+def read_moment(options: Options) -> Moment:
+    """Return the recovery target from the flags. An empty or zero value is an error, not "latest"."""
+    numbers = {name: options.number(name) for name in ("revision", "index") if name in options.given}
+    for name, number in numbers.items():
+        if number < 1:
+            text = f"--{name} must be at least 1; leave it out for the newest state"
+            raise CommandError(text, EXIT_BAD_ARGUMENTS)
+        if "time" in options.given:
+            raise CommandError(f"--time and --{name} cannot be combined", EXIT_BAD_ARGUMENTS)
+    time_ns = parse_time(options.text("time")) if "time" in options.given else None
+    return Moment(numbers.get("revision"), time_ns, numbers.get("index"))
+
+
+def write_result(options: Options, fields: Mapping[str, object], lines: Iterable[str]) -> None:
+    """Print `fields` if the output format is JSON, and `lines` otherwise."""
+    if options.text("write-out") == "json":
+        lines = [json.dumps(fields, separators=(",", ":"))]
+    sys.stdout.write("".join(printable(line) + "\n" for line in lines))

@@ -1,0 +1,133 @@
+"""Turns a replayed archive into snapshot contents and a report, for `backup restore` and `backup export`."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl.database import Contents
+from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.comparison import Accounts, account_changes
+from etcdpy.operations.backup.errors import BackupError
+from etcdpy.operations.backup.newest_accounts import newest_accounts
+from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
+from etcdpy.server.extension import Extension
+from etcdpy.server.snapshots import database, describe
+from etcdpy.state.mvcc.records import main_of
+from etcdpy.storage.backend import BackendError, Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.operations.backup.catalog import Catalog
+    from etcdpy.operations.backup.replay import Replay
+
+__all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "recipients_of", "safe_revision"]
+
+# Safety margin for revisions that clients saw but that were never archived, for example during an outage of
+# the backup store.
+REVISION_MARGIN: Final = 1_000_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The report on a recovery target: its JSON fields, a one-line description, and additional remarks."""
+
+    fields: dict[str, object]
+    moment: str
+    remarks: list[str]
+
+
+def recipients_of(replay: Replay) -> tuple[str, ...]:
+    """Return the most recent encryption recipients (public keys) of the replayed timeline."""
+    timeline = replay.timeline
+    files = (timeline.last_header(), *reversed(timeline.bases))
+    return next((file.recipients for file in files if file is not None and file.recipients), ())
+
+
+def safe_revision(catalog: Catalog) -> int:
+    """Return a revision higher than any that clients can have seen in any timeline."""
+    return catalog.highest_revision() + REVISION_MARGIN
+
+
+def bump_to(replay: Replay, revision: int) -> int:
+    """Return the `--bump-revision` that makes a restore start at `revision`, relative to the last record."""
+    last = replay.state.backend.last(Bucket.KEY)
+    return revision - (0 if last is None else main_of(last[0]))
+
+
+@contextmanager
+def contents_of(replay: Replay) -> Iterator[Contents]:
+    """Clear the NOSPACE alarms, which applied to the old members, and yield the buckets of a snapshot."""
+    backend, alarms = replay.state.backend, replay.state.alarms
+    for alarm in alarms.list(NOSPACE):
+        alarms.deactivate(alarm.memberID, NOSPACE)
+    backend.flush_sync()
+    with backend.view() as view:
+        head, version = describe(view, Extension)
+        buckets = database(view, head.conf_state, version)
+        yield Contents(buckets, view.entries(Bucket.KEY), backend.size_bytes)
+
+
+def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str]) -> Outcome:
+    """Describe the chosen recovery target, with any warnings. Call this before `contents_of`."""
+    changes, warnings = _compare_accounts(replay)
+    warnings += [*_warnings(catalog, replay), *extra_warnings]
+    mark, time = replay.mark, time_text(replay.mark.time_ns)
+    # The time may be late: a timestamp marker is written after a batch of entries, or during catch-up.
+    is_approximate = mark.is_approximate or mark.index != replay.index
+    is_approximate |= replay.timeline.is_time_uncertain(mark.time_ns, mark.index)
+    fields: dict[str, object] = {
+        "timeline": replay.timeline.id,
+        "revision": replay.revision,
+        "index": replay.index,
+        "time": time,
+        "is_time_approximate": is_approximate,
+        "account_changes": changes,
+        "recipients": recipients_of(replay),
+        "warnings": warnings,
+    }
+    when = f"at or before {time}" if is_approximate else time
+    remarks = [f"  {change}" for change in changes or ()]
+    if changes:
+        remarks.insert(0, "Users or passwords were different then than at the end of the archive:")
+    remarks += [f"Warning: {warning}" for warning in warnings]
+    if recipients := ",".join(recipients_of(replay)):
+        remarks.append(
+            f"The archive is encrypted. To keep encrypting, give each member --backup-recipient={recipients}"
+        )
+    moment = f"revision {replay.revision} of timeline {replay.timeline.id} (index {replay.index}, {when})"
+    return Outcome(fields, moment, remarks)
+
+
+def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
+    """Return the account changes made after the recovery target, and any warnings.
+
+    If later files are unreadable, return None and a warning. The restore does not need those files.
+    """
+    try:
+        return account_changes(Accounts.of(replay.state), newest_accounts(replay, Progress)), []
+    except (BackupError, BackendError, OSError) as error:
+        return None, [f"users and passwords may have changed since; they could not be compared: {error}"]
+
+
+def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
+    timeline, alarms, end = replay.timeline, replay.state.alarms, replay.timeline.newest()
+    for one in catalog.timelines:
+        yield from (f"{error}; it was not used" for error in one.problems.values())
+    yield from replay.time_warnings
+    if replay.mark.is_approximate:
+        yield "a member archived these entries while it caught up, so they predate their timestamps"
+    if end is not None and end.revision == replay.revision and end.index > replay.index:
+        yield (
+            "later entries have the same revision, such as lease grants or changes of users; "
+            f"--index={end.index} includes them"
+        )
+    if later := [one.id for one in catalog.timelines[catalog.timelines.index(timeline) + 1 :] if one.bases]:
+        yield f"the archive has later timelines: {', '.join(later)}"
+    if alarms.is_active(NOSPACE):
+        yield "the NOSPACE alarm was set and is now cleared; check the quota and the free disk space"
+    if alarms.is_active(CORRUPT):
+        yield "the CORRUPT alarm is still set: check the data, then run `etcdpyctl alarm disarm`"

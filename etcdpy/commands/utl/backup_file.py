@@ -1,0 +1,118 @@
+"""Opens a backup file: a snapshot, or a copy of `member/snap/db` from etcd or etcdpy.
+
+The file may be compressed, inside an archive, or a pipe. It is opened read-only, and nothing is written next
+to it.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl.database import Contents, map_bbolt, read_contents
+from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
+from etcdpy.commands.utl.unpacking import open_unpacked
+from etcdpy.server.extension import Extension
+from etcdpy.server.snapshots import database, describe
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import NAMES, Bucket
+from etcdpy.storage.backend.file_check import BadPages, MissingPages
+from etcdpy.storage.backend.read_only import MissingTable, open_read_only
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+__all__ = ["open_backup"]
+
+
+@contextmanager
+def open_backup(
+    path: Path, *, needs_digest: bool = False, directory: Path | None = None
+) -> Iterator[Contents]:
+    """Check the pages of a backup and yield its contents. Records are checked when they are read.
+
+    Args:
+        needs_digest: whether the file must end with a valid SHA-256 checksum, which only snapshots have.
+        directory: where to create temporary files; defaults to the system's temporary directory.
+
+    Raises:
+        CommandError: the file is empty, truncated, damaged or of another format. The message says which.
+        bolt.CorruptFile: a page of a bbolt file is damaged.
+    """
+    if path.is_dir():
+        inner = path / "member" / "snap" / "db"
+        hint = f": {path} is a data directory, whose database is {inner}" if inner.exists() else ""
+        raise CommandError(f"invalid database{hint}")
+    with open_unpacked(path, directory) as (file, name):
+        is_ours = has_lmdb_magic(os.pread(file.fileno(), HEAD_BYTES, 0))
+        with (_open_lmdb if is_ours else _open_bbolt)(file, name, needs_digest) as contents:
+            yield contents
+
+
+@contextmanager
+def _open_bbolt(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Contents]:
+    size = os.fstat(file.fileno()).st_size
+    with map_bbolt(file, name) as reader:
+        if needs_digest and reader.size_bytes < size < reader.size_bytes + bolt.DIGEST_BYTES:
+            raise truncated(name, "it ends inside its hash; --skip-hash-check restores it without the check")
+        if needs_digest and bolt.has_digest(size):
+            _check_digest(file, size)
+        if NAMES[Bucket.KEY] not in reader.buckets():
+            raise foreign(name, "it is a bbolt database of another program")
+        if needs_digest and not bolt.has_digest(size):
+            # A plain copy of a database is a whole number of pages, so report any trailing bytes.
+            rest = (
+                f": {name} ends with bytes that are neither a page nor a hash"
+                if size % reader.meta.page_bytes
+                else ""
+            )
+            raise CommandError(bolt.MISSING_DIGEST + rest)
+        yield read_contents(reader)
+
+
+def _check_digest(file: IO[bytes], size: int) -> None:
+    try:
+        with Progress("Checking the hash", size - bolt.DIGEST_BYTES) as progress:
+            bolt.check_digest(_path_of(file), progress.advance)
+    except bolt.CorruptFile as error:
+        raise CommandError(str(error)) from error
+
+
+@contextmanager
+def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Contents]:
+    descriptor = file.fileno()
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        raise CommandError(
+            f"{name} is in use by another process: stop the member first, or use `etcdpyctl snapshot save`"
+        ) from error
+    size = os.fstat(descriptor).st_size
+    try:
+        with ExitStack() as stack:
+            with Progress("Checking pages") as progress:
+                view = stack.enter_context(open_read_only(_path_of(file), descriptor, progress.advance))
+            if needs_digest:
+                raise CommandError(
+                    f"{bolt.MISSING_DIGEST}: {name} is the database of a member, which has no hash; "
+                    "add --skip-hash-check"
+                )
+            head, version = describe(view, Extension)
+            yield Contents(database(view, head.conf_state, version), view.entries(Bucket.KEY), size)
+    except MissingTable as error:
+        raise foreign(name, "it is an LMDB database of another program") from error
+    except MissingPages as error:
+        raise truncated(name, str(error)) from error
+    except BadPages as error:
+        raise damaged(name, f"{error}. Was it copied while its member was writing?") from error
+
+
+def _path_of(file: IO[bytes]) -> Path:
+    """Return a path that reopens a file, even an anonymous one."""
+    name: object = file.name
+    return Path(name if isinstance(name, str) else f"/dev/fd/{file.fileno()}")

@@ -1,0 +1,288 @@
+"""The command tree of `etcdpyutl`: names, usage lines, flags and descriptions, with the texts of etcdutl.
+
+Also contains the commands that read no files: `version` and `completion`.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
+from etcdpy.commands.commandline.parser import Command, Flag, Options, Seconds, UsageError
+from etcdpy.commands.commandline.version import API_VERSION, version_text
+from etcdpy.commands.utl.defrag import defrag
+from etcdpy.commands.utl.hashkv import hashkv
+from etcdpy.commands.utl.import_export import export_member, import_member
+from etcdpy.commands.utl.link import link
+from etcdpy.commands.utl.migrate import migrate
+from etcdpy.commands.utl.snapshot import restore, status
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+__all__ = ["ROOT"]
+
+NAME: Final = "etcdpyutl"
+
+
+def version(arguments: Sequence[str], options: Options) -> None:
+    """Print the version of etcdpy and of the etcd API."""
+    sys.stdout.write(version_text(NAME))
+
+
+def completion(arguments: Sequence[str], options: Options) -> None:
+    """Print the completion script of a shell."""
+    sys.stdout.write(completion_script(ROOT, parse_shell(ROOT, arguments)))
+
+
+def hashkv_with_usage(arguments: Sequence[str], options: Options) -> None:
+    """Run `hashkv`. This is the only command that shows its usage if the number of arguments is wrong."""
+    if len(arguments) != 1:
+        raise UsageError(f"accepts 1 arg(s), received {len(arguments)}", ROOT.child("hashkv"))
+    hashkv(arguments, options)
+
+
+WRITE_OUT = Flag(
+    "write-out",
+    "simple",
+    "set the output format (fields, json, protobuf, simple, table)",
+    short="w",
+)
+TIMEOUT = Flag(
+    "timeout", Seconds(10), "time to wait to obtain a file lock on db file, 0 to block indefinitely"
+)
+DATA_DIR = Flag("data-dir", "", "Path to the output data directory", required=True)
+WAL_DIR = Flag("wal-dir", "", "Path to the WAL directory (use --data-dir if none given)")
+FROM_WAL_DIR = Flag("from-wal-dir", "", "Path to the WAL directory of the source (use --from if none given)")
+
+MEMBER_FLAGS = (
+    Flag("data-dir", "", "Path to the output data directory"),
+    WAL_DIR,
+    Flag(
+        "initial-cluster",
+        "default=http://localhost:2380",
+        "Initial cluster configuration for restore bootstrap",
+    ),
+    Flag(
+        "initial-cluster-token",
+        "etcd-cluster",
+        "Initial cluster token for the etcd cluster during restore bootstrap",
+    ),
+    Flag(
+        "initial-advertise-peer-urls",
+        "http://localhost:2380",
+        "List of this member's peer URLs to advertise to the rest of the cluster",
+    ),
+    Flag("name", "default", "Human-readable name for this member"),
+)
+RESTORE_FLAGS = (
+    *MEMBER_FLAGS,
+    Flag(
+        "skip-hash-check",
+        False,
+        "Ignore snapshot integrity hash value (required if copied from data directory)",
+    ),
+    Flag(
+        "initial-memory-map-size",
+        10 << 30,
+        "Accepted for compatibility with etcdutl; has no effect",
+        unsigned=True,
+    ),
+    Flag("bump-revision", 0, "How much to increase the latest revision after restore", unsigned=True),
+    Flag(
+        "mark-compacted",
+        False,
+        "Mark the latest revision after restore as the point of scheduled compaction "
+        "(required if --bump-revision > 0, disallowed otherwise)",
+    ),
+)
+
+SNAPSHOT = Command(
+    "snapshot",
+    "Manages etcd node snapshots",
+    parents=(NAME,),
+    commands=(
+        Command(
+            "restore",
+            "Restores an etcd member snapshot to an etcd directory",
+            usage=f"{NAME} snapshot restore <filename> --data-dir {{output dir}} [options] [flags]",
+            flags=RESTORE_FLAGS,
+            run=restore,
+            parents=(NAME, "snapshot"),
+        ),
+        Command(
+            "status",
+            "Gets backend snapshot status of a given file",
+            usage=f"{NAME} snapshot status <filename> [flags]",
+            run=status,
+            parents=(NAME, "snapshot"),
+        ),
+    ),
+)
+
+IDENTITY = Flag("identity", (), "File with private age keys, for an encrypted archive (repeatable)")
+TIMELINE = Flag("timeline", "", "Id of the timeline (required if the archive has several)")
+MOMENT_FLAGS = (
+    IDENTITY,
+    TIMELINE,
+    Flag("revision", 0, "Stop right after the write that created this revision (default: the latest state)"),
+    Flag("time", "", "Stop at this time, including a time zone: 2026-01-31T14:05:00Z"),
+    Flag("index", 0, "Stop after this Raft entry; leases and users can change between two revisions"),
+)
+
+
+def _backup_command(
+    name: str, short: str, arguments: str, flags: tuple[Flag, ...], retry_s: float = 120.0
+) -> Command:
+    def run(words: Sequence[str], options: Options) -> None:
+        # Imported lazily, so that the other commands do not load the `backup` package.
+        from etcdpy.commands.utl.backup import run_command
+
+        run_command(name, words, options)
+
+    usage = f"{NAME} backup {name} {arguments} [flags]"
+    retry = Flag(
+        "retry-timeout", Seconds(retry_s), "How long to retry each request while the store is unavailable"
+    )
+    return Command(name, short, usage=usage, flags=(*flags, retry), run=run, parents=(NAME, "backup"))
+
+
+BACKUP = Command(
+    "backup",
+    "Reads the archive that members write with --backup-url",
+    parents=(NAME,),
+    is_addition=True,
+    commands=(
+        _backup_command(
+            "export", "Exports a point-in-time state as a regular snapshot", "<url> <filename>", MOMENT_FLAGS
+        ),
+        _backup_command(
+            "list", "Lists the revisions and times that can be restored", "<url>", (), retry_s=10.0
+        ),
+        _backup_command(
+            "restore",
+            "Restores a point-in-time state into the data directory of a new cluster's member",
+            "<url> --data-dir {output dir}",
+            (
+                *MOMENT_FLAGS,
+                *MEMBER_FLAGS,
+                Flag(
+                    "bump-revision",
+                    0,
+                    "How much to increase the restored revision (default: to a billion above all timelines)",
+                    unsigned=True,
+                ),
+            ),
+        ),
+        _backup_command(
+            "verify",
+            "Checks every file, replays the log and compares the result with the next base snapshot",
+            "<url>",
+            (IDENTITY, Flag("timeline", "", "Id of the timeline (default: all)")),
+        ),
+    ),
+)
+
+ROOT = Command(
+    NAME,
+    "An administrative command line tool for the files of stopped members",
+    flags=(TIMEOUT, WRITE_OUT),
+    commands=(
+        SNAPSHOT,
+        BACKUP,
+        Command(
+            "completion",
+            "Generate completion script",
+            usage=f"{NAME} completion [{'|'.join(SHELLS)}]",
+            run=completion,
+            parents=(NAME,),
+        ),
+        Command(
+            "defrag",
+            "Defragments the storage of the etcd",
+            usage=f"{NAME} defrag [flags]",
+            flags=(
+                Flag(
+                    "data-dir",
+                    "",
+                    "Required. Defragments a data directory not in use by etcd.",
+                    required=True,
+                ),
+            ),
+            run=defrag,
+            parents=(NAME,),
+        ),
+        Command(
+            "export",
+            "Converts the data directory of a stopped etcdpy member to etcd's format",
+            usage=f"{NAME} export --from {{etcdpy data dir}} --data-dir {{output dir}} [flags]",
+            flags=(
+                Flag("from", "", "Path to the data directory of the stopped etcdpy member", required=True),
+                FROM_WAL_DIR,
+                DATA_DIR,
+                WAL_DIR,
+                Flag("target-version", API_VERSION, "Version of etcd that will use the output directory"),
+            ),
+            run=export_member,
+            parents=(NAME,),
+        ),
+        Command(
+            "hashkv",
+            "Prints the KV history hash of a given file",
+            usage=f"{NAME} hashkv <filename> [flags]",
+            flags=(Flag("rev", 0, "maximum revision to hash (default: latest revision)"),),
+            run=hashkv_with_usage,
+            parents=(NAME,),
+        ),
+        Command(
+            "import",
+            "Converts the data directory of a stopped etcd member to etcdpy's format",
+            usage=f"{NAME} import --from {{etcd data dir}} --data-dir {{output dir}} [flags]",
+            flags=(
+                Flag("from", "", "Path to the data directory of the stopped etcd member", required=True),
+                FROM_WAL_DIR,
+                DATA_DIR,
+                WAL_DIR,
+            ),
+            run=import_member,
+            parents=(NAME,),
+        ),
+        Command(
+            "link",
+            "Creates symlinks named etcd, etcdctl and etcdutl to etcdpy's programs",
+            usage=f"{NAME} link <directory> [flags]",
+            run=link,
+            parents=(NAME,),
+        ),
+        Command(
+            "migrate",
+            "Migrates schema of etcd data dir files to make them compatible with different etcd version",
+            usage=f"{NAME} migrate [flags]",
+            flags=(
+                Flag("data-dir", "", "Path to the etcd data dir", required=True),
+                Flag(
+                    "target-version",
+                    "",
+                    "Target etcd version to migrate contents of data dir. Minimal value 3.5. "
+                    'Format "X.Y" for example 3.6.',
+                    required=True,
+                ),
+                Flag(
+                    "force",
+                    False,
+                    "Ignore migration failure and forcefully override storage version. Not recommended.",
+                ),
+            ),
+            run=migrate,
+            parents=(NAME,),
+        ),
+        Command(
+            "version",
+            f"Prints the version of {NAME}",
+            usage=f"{NAME} version [flags]",
+            run=version,
+            parents=(NAME,),
+        ),
+    ),
+)

@@ -1,0 +1,153 @@
+"""Creates data directories atomically: either the directory is complete, or no server will start on it.
+
+All files are written and fsynced in the staging subdirectory `etcdpyutl.tmp`, because the data directory
+itself may be a mount point, which cannot be renamed. Renaming the staged `member` directory into place
+completes the operation. After an error or a signal, the new directories are removed. After `kill -9` or a
+power loss, the next run removes the staged files, and until then a member refuses to start in the directory.
+
+If the WAL has a separate directory, its segments are moved there just before that rename. A crash between the
+two steps leaves a WAL without a database. The next run detects this and reports an error instead of writing
+there.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.foundation.fsync import sync_path
+from etcdpy.foundation.interruption import DeferredSignals
+from etcdpy.proto.etcdserver_pb2 import Metadata
+from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
+from etcdpy.raft import codec as raft_codec
+from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
+from etcdpy.storage import wal
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.raft.messages import HardState, Snapshot
+    from etcdpy.server.member import Identity
+
+__all__ = ["create_log", "finish_log", "create_data_directory", "resolve_layout"]
+
+MEMBER_DIRECTORY: Final = "member"
+
+
+def resolve_layout(data_dir: str, wal_dir: str) -> Layout:
+    """Return the paths of a member's files. By default, the log is inside the data directory."""
+    data = Path(data_dir)
+    return Layout(data, Path(wal_dir) if wal_dir else data / MEMBER_DIRECTORY / "wal")
+
+
+@contextmanager
+def create_data_directory(layout: Layout) -> Iterator[Layout]:
+    """Yield the layout of a temporary directory, and move its files to `layout` when the block succeeds.
+
+    Raises:
+        CommandError: the directory is not empty, or a file cannot be written.
+    """
+    staging_dir = layout.data_dir / STAGING_NAME
+    _require_absent(layout)
+    is_wal_inside = layout.wal_dir == layout.data_dir / MEMBER_DIRECTORY / "wal"
+    wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
+    staging = Layout(staging_dir, wal_parent / "wal")
+    needed = {one for path in (staging.snap_dir, wal_parent) for one in (path, *path.parents)}
+    created = [path for path in needed if not path.exists()]
+    with DeferredSignals() as signals:
+        try:
+            make_directories(staging.snap_dir)
+            make_directories(wal_parent)
+            with signals.interruptible():
+                yield staging
+            if not is_wal_inside:
+                _move_segments(staging.wal_dir, layout.wal_dir)
+            sync_path(staging.backend)
+            sync_path(staging.snap_dir)
+            sync_path(staging_dir / MEMBER_DIRECTORY)
+            (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
+        except BaseException as error:
+            _empty(staging_dir)
+            _remove_directories(created)
+            if isinstance(error, OSError) and error.filename is None and error.strerror:
+                raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
+            raise
+        sync_path(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
+        shutil.rmtree(staging_dir)
+        sync_path(layout.data_dir)
+
+
+def create_log(layout: Layout, identity: Identity) -> wal.Log:
+    """Create an empty log for a member."""
+    metadata = Metadata(NodeID=identity.member_id, ClusterID=identity.cluster_id)
+    return wal.Log.create(layout.wal_dir, metadata.SerializeToString())
+
+
+def finish_log(
+    layout: Layout,
+    log: wal.Log,
+    snapshot: Snapshot,
+    entries: Sequence[tuple[int, bytes]],
+    hard_state: HardState,
+) -> None:
+    """Write the Raft snapshot file, its WAL record and the entries that follow it, then close the WAL."""
+    if snapshot.index:
+        wire = WireSnapshot.FromString(raft_codec.encode_snapshot(snapshot))
+        wal.SnapshotFiles(layout.snap_dir).save(wire)
+        conf_state = wire.metadata.conf_state.SerializeToString()
+        log.append_snapshot_record(wal.SnapshotRecord(snapshot.index, snapshot.term, conf_state))
+    log.append(entries, raft_codec.encode_hard_state(hard_state), sync=True)
+    log.close()
+
+
+def _require_absent(layout: Layout) -> None:
+    """Remove the leftovers of an unfinished run. Raise CommandError if the directories hold other files."""
+    if _is_occupied(layout.data_dir):
+        raise CommandError(f'data-dir "{layout.data_dir}" not empty or could not be read')
+    if _is_occupied(layout.wal_dir):
+        raise CommandError(f'wal-dir "{layout.wal_dir}" exists')
+    # Keep the staging directory until a run succeeds: it stops a member from starting with no data.
+    _empty(layout.data_dir / STAGING_NAME)
+    if layout.wal_dir != layout.data_dir:
+        shutil.rmtree(layout.wal_dir / STAGING_NAME, ignore_errors=True)
+
+
+def _is_occupied(path: Path) -> bool:
+    return path.exists() and (not path.is_dir() or any(one.name != STAGING_NAME for one in path.iterdir()))
+
+
+def _empty(staging_dir: Path) -> None:
+    """Remove the contents of the staging directory, if it exists."""
+    if staging_dir.is_symlink():
+        staging_dir.unlink()
+    for path in staging_dir.glob("*"):
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            with suppress(OSError):
+                path.unlink()
+
+
+def _remove_directories(created: list[Path]) -> None:
+    """Remove the directories that this run created, innermost first, unless they contain other files."""
+    for path in sorted(created, key=lambda path: len(path.absolute().parts), reverse=True):
+        if path.name == STAGING_NAME:
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            with suppress(OSError):
+                path.rmdir()
+
+
+def _move_segments(staged: Path, target: Path) -> None:
+    """Move the WAL segments to their final directory.
+
+    The newest segment is moved first, because readers can detect that the start of a log is missing, but not
+    that its end is missing.
+    """
+    for segment in sorted(staged.glob("*.wal"), reverse=True):
+        segment.rename(target / segment.name)
+    shutil.rmtree(staged.parent)
+    sync_path(target)

@@ -1,0 +1,243 @@
+"""Reads and rewrites bbolt databases, and converts them to etcdpy's LMDB databases.
+
+The conversion copies keys, leases, alarms, users and roles unchanged. The caller provides the applied index
+and the membership, because a restored member forms a new cluster, and etcd 3.5 stores part of the membership
+outside its database.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import IO, TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import Progress, file_progress
+from etcdpy.commands.utl.file_kind import HEAD_BYTES, explain_unreadable, has_lmdb_magic
+from etcdpy.commands.utl.output import log_info
+from etcdpy.foundation.fsync import sync_file, sync_path
+from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
+from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.mvcc.compaction import SCHEDULED
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.state.mvcc.records import encode_revision, main_of
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendError, Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+    from pathlib import Path
+
+    from etcdpy.state.cluster.v2_format import ClusterState
+
+__all__ = [
+    "Contents",
+    "Position",
+    "require_exists",
+    "is_lmdb",
+    "open_bbolt",
+    "map_bbolt",
+    "read_contents",
+    "open_lmdb",
+    "rewrite_bbolt",
+    "read_bucket",
+    "write_database",
+]
+
+BATCH_OPERATIONS_MAX = 1 << 30  # never flush automatically; `write_database` does it
+REVISION_MAX = (1 << 63) - 1
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """Index and term of the last raft entry that has been applied to a database."""
+
+    index: int
+    term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """An open database: its buckets by name, the number of records in the `key` bucket, and its size."""
+
+    buckets: bolt.Buckets
+    records: int
+    size_bytes: int
+
+    def items(self, bucket: Bucket) -> Iterable[tuple[bytes, bytes]]:
+        """Return the rows of a bucket. A missing bucket, as in files of old etcd versions, has no rows."""
+        source = self.buckets.get(NAMES[bucket])
+        return () if source is None else source()
+
+
+def require_exists(path: Path) -> None:
+    """Raise CommandError with etcdutl's message if a path does not exist."""
+    try:
+        path.stat()
+    except OSError as error:
+        raise CommandError(f"stat {path}: {(error.strerror or '').lower()}") from error
+
+
+def open_bbolt(path: Path) -> bolt.BoltFile:
+    """Open a bbolt file.
+
+    Raises:
+        CommandError: the file is not a bbolt file. The message is etcdutl's, followed by the reason.
+    """
+    if is_lmdb(path):
+        raise CommandError(f"invalid database: {path} is a database of etcdpy")
+    if path.is_dir():
+        raise CommandError("invalid database")
+    with path.open("rb") as file:
+        return map_bbolt(file, str(path))
+
+
+def map_bbolt(file: IO[bytes], name: str) -> bolt.BoltFile:
+    """Like `open_bbolt`, but for an already open file. `name` is used in error messages."""
+    try:
+        return bolt.BoltFile.map(file.fileno(), name)
+    except bolt.CorruptFile as error:
+        raise explain_unreadable(name, os.pread(file.fileno(), HEAD_BYTES, 0), error) from error
+
+
+def read_contents(reader: bolt.BoltFile) -> Contents:
+    """Check the pages of a bbolt file and return its contents. Raises CorruptFile."""
+    with Progress("Checking pages", reader.size_bytes) as progress:
+        counts = reader.check_pages(progress.advance)
+    buckets = {name: partial(reader.items, name) for name in counts}
+    return Contents(buckets, counts.get(NAMES[Bucket.KEY], 0), reader.size_bytes)
+
+
+def is_lmdb(path: Path) -> bool:
+    """Return whether a file is an LMDB database, as etcdpy writes it."""
+    if not stat.S_ISREG(path.stat().st_mode):
+        return False
+    with path.open("rb") as file:
+        return has_lmdb_magic(file.read(HEAD_BYTES))
+
+
+def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None:
+    """Replace a bbolt file with a copy that has no free pages.
+
+    Args:
+        meta: new contents for the `meta` bucket; by default the existing rows are copied.
+    """
+    # Servers remove leftover files with this prefix when they start.
+    staging = path.with_name(f"tmp.{path.name}")
+    try:
+        with open_bbolt(path) as reader, staging.open("w+b") as file:
+            buckets = dict(read_contents(reader).buckets)
+            if meta is not None:
+                buckets[NAMES[Bucket.META]] = lambda: sorted(meta.items())
+            with file_progress("Rewriting", staging):
+                bolt.write_file(file, buckets, page_bytes=reader.meta.page_bytes)
+                file.flush()
+                os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
+                sync_file(file.fileno())
+        staging.rename(path)
+    finally:
+        staging.unlink(missing_ok=True)
+    sync_path(path.parent)
+
+
+def read_bucket(reader: bolt.BoltFile, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:
+    """Return the rows of a bucket. A missing bucket, as in files of old etcd versions, has no rows."""
+    with suppress(bolt.NoSuchBucket):
+        return reader.items(NAMES[bucket])
+    return iter(())
+
+
+def write_database(
+    contents: Contents,
+    target: Path,
+    position: Position,
+    members: ClusterState,
+    *,
+    bump: int = 0,
+    v2_rows: Iterable[tuple[bytes, bytes]] = (),
+    identity_rows: Iterable[tuple[bytes, bytes]] = (),
+) -> None:
+    """Write the contents to a new LMDB database at `target`, with the given position and membership.
+
+    Args:
+        bump: amount to add to the latest revision; older revisions are then compacted.
+        v2_rows: rows of the v2 store, which bbolt files do not contain.
+        identity_rows: rows for the `IDENTITY` bucket, which is local to the new member.
+
+    Raises:
+        CommandError: the database cannot be written.
+    """
+    backend = Backend.open(target, batch_operations_max=BATCH_OPERATIONS_MAX, sync=False)
+    try:
+        leases = _copy_buckets(backend, contents)
+        membership = Membership(backend)
+        membership.replace(members)
+        for key, value in v2_rows:
+            backend.put(Bucket.V2, key, value)
+        for key, value in identity_rows:
+            backend.put(Bucket.IDENTITY, key, value)
+        backend.put(Bucket.META, CONF_STATE, encode_conf_state(membership.conf_state()))
+        backend.flush_sync()
+        with Progress("Writing the database", 2 * contents.records, in_bytes=False) as progress:
+            import_records(backend, contents.items(Bucket.KEY), leases, progress.advance)
+            backend.sync()
+        if bump:
+            _bump_revision(backend, bump)
+        backend.set_consistent(position.index, position.term)
+        backend.flush_sync()
+        backend.sync()
+    except BackendError as error:
+        # LMDB reports a short write on a full disk as a generic I/O error.
+        raise CommandError(f"cannot write {target} ({error}): is the disk full?") from error
+    finally:
+        backend.abandon()
+    _remove_lmdb_lock(target)
+
+
+@contextmanager
+def open_lmdb(path: Path) -> Iterator[Backend]:
+    """Open an etcdpy database. On exit, close it without flushing and remove its lock file."""
+    backend = Backend.open(path)
+    try:
+        yield backend
+    finally:
+        backend.abandon()
+        _remove_lmdb_lock(path)
+
+
+def _remove_lmdb_lock(path: Path) -> None:
+    """Remove the lock file that LMDB created next to a database.
+
+    The file is not needed after the database is closed. If it were owned by another user, it would prevent
+    the server from starting.
+    """
+    path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+
+
+def _copy_buckets(backend: Backend, contents: Contents) -> set[int]:
+    """Copy all buckets except keys and members. Return the ids of the leases."""
+    leases = set()
+    for bucket in ETCD_BUCKETS:
+        if bucket in (Bucket.KEY, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):
+            continue
+        for key, value in contents.items(bucket):
+            backend.put(bucket, key, value)
+            if bucket is Bucket.LEASE:
+                leases.add(int.from_bytes(key, "big", signed=True))
+    return leases
+
+
+def _bump_revision(backend: Backend, bump: int) -> None:
+    """Bump the latest revision by writing an empty record, and schedule a compaction at that revision."""
+    last = backend.last(Bucket.KEY)
+    before = 0 if last is None else main_of(last[0])
+    latest = before + bump
+    if latest > REVISION_MAX:
+        raise CommandError(f"revision {before} cannot be increased by {bump}")
+    log_info("bumping latest revision", latest_revision=before, bump_amount=bump, new_latest_revision=latest)
+    backend.put(Bucket.KEY, encode_revision(latest), b"")
+    log_info("marking revision compacted", revision=latest)
+    backend.put(Bucket.META, SCHEDULED, encode_revision(latest))

@@ -1,0 +1,65 @@
+"""The command `defrag`: rewrites the database of a stopped member without its free pages."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import file_progress
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.database import is_lmdb, open_lmdb, require_exists, rewrite_bbolt
+from etcdpy.commands.utl.lock import lock_data_directory
+from etcdpy.commands.utl.output import log_info, os_error_text
+from etcdpy.foundation.durations import duration_text
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import BackendError, explained
+from etcdpy.storage.backend.defragmenter import COPY_SUFFIX
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from etcdpy.commands.commandline.parser import Options
+
+__all__ = ["defrag"]
+
+
+def defrag(arguments: Sequence[str], options: Options) -> None:
+    """Rewrite the database of a data directory and log how its size has changed."""
+    layout = resolve_layout(options.text("data-dir"), "")
+    path = layout.backend
+    started = time.monotonic()
+    try:
+        require_exists(path)
+        with lock_data_directory(layout, options.seconds("timeout")), explained(path):
+            log_info("defragmenting", path=path)
+            before, after = _defragment(path)
+    except (CommandError, BackendError, bolt.BoltError, OSError) as error:
+        reason = os_error_text(error) if isinstance(error, OSError) else str(error)
+        raise CommandError(f"Failed to defragment etcd data[{layout.data_dir}] ({reason})") from error
+    log_info(
+        "finished defragmenting directory",
+        path=path,
+        current_db_size_bytes_diff=after - before,
+        current_db_size_bytes=after,
+        current_db_size=human_bytes(after),
+        took=duration_text(time.monotonic() - started),
+    )
+
+
+def _defragment(path: Path) -> tuple[int, int]:
+    """Rewrite a database. Return its size in bytes before and after."""
+    if not is_lmdb(path):
+        before = path.stat().st_size
+        rewrite_bbolt(path)
+        return before, path.stat().st_size
+    failures: list[BackendError] = []
+    copy = path.with_name(path.name + COPY_SUFFIX)
+    with open_lmdb(path) as backend, file_progress("Rewriting", copy, backend.defragmented_bytes):
+        before = backend.size_bytes
+        backend.defragment(lambda error: failures.append(error) if error is not None else None)
+        if failures:
+            raise failures[0]
+        return before, backend.size_bytes

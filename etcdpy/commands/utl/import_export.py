@@ -1,0 +1,270 @@
+"""The commands `import` and `export`, which convert a stopped member from etcd to etcdpy and back.
+
+The conversion keeps the member and cluster ids, the term and vote, and all log entries that the member may
+have acknowledged, so it rejoins its cluster as if it had been restarted. The new log starts at the database's
+applied index, with a Raft snapshot at that index. A follower that lacks earlier entries receives a snapshot,
+as it would after any log compaction.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from etcdpy.api.v2.extension import V2Extension
+from etcdpy.api.v2.store import dump
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import file_progress
+from etcdpy.commands.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
+from etcdpy.commands.utl.database import (
+    Position,
+    is_lmdb,
+    open_bbolt,
+    open_lmdb,
+    read_bucket,
+    read_contents,
+    write_database,
+)
+from etcdpy.commands.utl.lock import lock_data_directory
+from etcdpy.commands.utl.output import log_info
+from etcdpy.commands.utl.stopped_member import StoppedMember, read_member, replay_membership
+from etcdpy.foundation.fsync import sync_file
+from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.raft.messages import ConfState, Snapshot
+from etcdpy.server.snapshots import (
+    CONSISTENT_INDEX,
+    FIRST_WITH_STORAGE_VERSION,
+    TERM,
+    ReceivedDatabases,
+    database,
+)
+from etcdpy.state.cluster.member import encode_member
+from etcdpy.state.cluster.membership import CLUSTER_VERSION_KEY, DOWNGRADE_KEY, Membership
+from etcdpy.state.cluster.v2_format import dump_store
+from etcdpy.state.cluster.version import BadVersion, Version
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import NAMES, Backend, Bucket, explained
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.server.startup.bootstrap import Layout
+    from etcdpy.state.cluster.v2_format import ClusterState
+    from etcdpy.storage.backend import Reader
+
+__all__ = ["export_member", "import_member"]
+
+
+def import_member(arguments: Sequence[str], options: Options) -> None:
+    """Convert the data directory of a stopped etcd member into a new etcdpy data directory."""
+    source, target = _read_options("import", arguments, options)
+    path = _database_of(source)
+    if is_lmdb(path):
+        raise CommandError(f"{path} is a database of etcdpy already")
+    with lock_data_directory(source, options.seconds("timeout")):
+        member = read_member(source)
+        with _open_bbolt_database(source, path, member) as reader:
+            position = _applied_position(member, *_stored_position(reader))
+            members, v2_rows = _membership(reader, member, position.index)
+            with create_data_directory(target) as staging:
+                write_database(read_contents(reader), staging.backend, position, members, v2_rows=v2_rows)
+                _write_log(staging, member, position, members, dump_store(members))
+    log_info("imported member", **_log_fields(member, position, target))
+
+
+def export_member(arguments: Sequence[str], options: Options) -> None:
+    """Convert the data directory of a stopped etcdpy member into a new etcd data directory."""
+    source, target = _read_options("export", arguments, options)
+    try:
+        target_version = Version.parse(options.text("target-version") + ".0")
+    except BadVersion as error:
+        raise CommandError(f"invalid target version; expected a version such as 3.5: {error}") from error
+    if target_version > Version.parse(ETCD_VERSION).without_patch:
+        raise CommandError(f'target version "{target_version.short}" not supported')
+    path = _database_of(source)
+    if not is_lmdb(path):
+        raise CommandError(f"{path} is not a database of etcdpy")
+    with lock_data_directory(source, options.seconds("timeout")), explained(path):
+        member = read_member(source)
+        position = _export(source, path, target, member, target_version)
+    log_info("exported member", **_log_fields(member, position, target))
+
+
+def _export(
+    source: Layout, path: Path, target: Layout, member: StoppedMember, target_version: Version
+) -> Position:
+    with _open_lmdb_database(source, path, member) as backend:
+        position = _applied_position(member, backend.consistent_index, backend.consistent_term)
+        members = _limit_cluster_version(Membership(backend).state(), target_version)
+        with create_data_directory(target) as staging, backend.view() as view:
+            with file_progress("Writing the database", staging.backend, backend.live_bytes):
+                _write_bbolt_database(staging, view, members)
+            _write_log(staging, member, position, members, _v2_dump(backend, members, target_version))
+    return position
+
+
+def _read_options(verb: str, arguments: Sequence[str], options: Options) -> tuple[Layout, Layout]:
+    if arguments:
+        raise CommandError(f"{verb} takes no arguments; use --from for the source directory")
+    source = resolve_layout(options.text("from"), options.text("from-wal-dir"))
+    return source, resolve_layout(options.text("data-dir"), options.text("wal-dir"))
+
+
+def _log_fields(member: StoppedMember, position: Position, target: Layout) -> dict[str, object]:
+    return {
+        "member_id": f"{member.identity.member_id:x}",
+        "cluster_id": f"{member.identity.cluster_id:x}",
+        "index": position.index,
+        "data_dir": target.data_dir,
+    }
+
+
+def _database_of(layout: Layout) -> Path:
+    if layout.data_dir.is_file():
+        raise CommandError(
+            f"{layout.data_dir} is a file, but --from needs a data directory. Unpack an archive first; "
+            "for a snapshot or a copy of member/snap/db, use `etcdpyutl snapshot restore`"
+        )
+    if not layout.backend.is_file():
+        raise CommandError(f"open {layout.backend}: no such file or directory")
+    return layout.backend
+
+
+def _applied_position(member: StoppedMember, index: int, term: int) -> Position:
+    """Return the database's applied index and term, taking the term from the log. Raises CommandError."""
+    if index < member.snapshot_index:
+        raise CommandError(
+            f"the database is at index {index}, before the raft snapshot at {member.snapshot_index}, and the "
+            "database received with the snapshot is missing"
+        )
+    return Position(index, member.term_at(index, term))
+
+
+def _write_log(
+    staging: Layout, member: StoppedMember, position: Position, members: ClusterState, data: bytes
+) -> None:
+    hard_state = member.hard_state_at(position.index)
+    head = Snapshot(position.index, position.term, _conf_state(members), data)
+    log = create_log(staging, member.identity)
+    finish_log(staging, log, head, member.entries_after(position.index), hard_state)
+
+
+def _conf_state(members: ClusterState) -> ConfState:
+    ordered = sorted(members.members.items())
+    return ConfState(
+        voters=[member_id for member_id, member in ordered if not member.is_learner],
+        learners=[member_id for member_id, member in ordered if member.is_learner],
+    )
+
+
+# Helpers for `import`.
+
+
+def _open_bbolt_database(source: Layout, path: Path, member: StoppedMember) -> bolt.BoltFile:
+    """Open the member's bbolt database, or a newer snapshot that it received but has not installed yet."""
+    reader = open_bbolt(path)
+    received = ReceivedDatabases(source.snap_dir).path(member.snapshot_index)
+    if _stored_position(reader)[0] < member.snapshot_index and received.is_file():
+        reader.close()
+        reader = open_bbolt(received)
+    return reader
+
+
+def _stored_position(reader: bolt.BoltFile) -> tuple[int, int]:
+    meta = dict(read_bucket(reader, Bucket.META))
+    index, term = (int.from_bytes(meta.get(name, b""), "big") for name in (CONSISTENT_INDEX, TERM))
+    return index, term
+
+
+def _membership(
+    reader: bolt.BoltFile, member: StoppedMember, index: int
+) -> tuple[ClusterState, Iterable[tuple[bytes, bytes]]]:
+    """Return the membership and the rows of the v2 store at an index.
+
+    etcd 3.6 and later have no v2 store and read the membership from the database. Older versions rebuild it
+    from the Raft snapshot and the log; in a 3.5.1 database, the member's own client URLs are missing.
+    """
+    stored = dict(read_bucket(reader, Bucket.CLUSTER)).get(CLUSTER_VERSION_KEY)
+    if stored is not None and Version.parse(stored.decode()) >= FIRST_WITH_STORAGE_VERSION:
+        return Membership(_ReadOnlyBuckets(reader)).state(), ()
+    return replay_membership(member, index)
+
+
+class _ReadOnlyBuckets:
+    """Adapts a bbolt file to the subset of the backend interface that `Membership` uses."""
+
+    def __init__(self, reader: bolt.BoltFile) -> None:
+        self._reader = reader
+
+    def get(self, bucket: Bucket, key: bytes) -> bytes | None:
+        return dict(self.items(bucket)).get(key)
+
+    def items(self, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:
+        return read_bucket(self._reader, bucket)
+
+    def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
+        raise AssertionError("the source database is read-only")
+
+    def delete(self, bucket: Bucket, key: bytes) -> None:
+        raise AssertionError("the source database is read-only")
+
+
+# Helpers for `export`.
+
+
+@contextmanager
+def _open_lmdb_database(source: Layout, path: Path, member: StoppedMember) -> Iterator[Backend]:
+    """Open the member's LMDB database, or a newer snapshot that it received but has not installed yet."""
+    received = ReceivedDatabases(source.snap_dir).path(member.snapshot_index)
+    with open_lmdb(path) as backend:
+        if backend.consistent_index >= member.snapshot_index or not received.is_file():
+            yield backend
+            return
+    with open_lmdb(received) as backend:
+        yield backend
+
+
+def _v2_dump(backend: Backend, members: ClusterState, target_version: Version) -> bytes:
+    """Return a dump of the v2 store.
+
+    Raises CommandError if the store has keys and the target version has no v2 store.
+    """
+    store = V2Extension(backend, Membership(backend)).store
+    if target_version >= FIRST_WITH_STORAGE_VERSION and any(
+        directory.children for directory in store.directories
+    ):
+        raise CommandError(
+            "the v2 store has keys, which prevent servers of 3.6 and later from starting; delete them first"
+        )
+    return dump(members, store)
+
+
+def _limit_cluster_version(members: ClusterState, target_version: Version) -> ClusterState:
+    """Cap the cluster version at the target version, because a server refuses to start with a newer one."""
+    version = members.version
+    return (
+        members if version is None or version <= target_version else replace(members, version=target_version)
+    )
+
+
+def _write_bbolt_database(staging: Layout, view: Reader, members: ClusterState) -> None:
+    version = members.version
+    has_storage_version = version is not None and version >= FIRST_WITH_STORAGE_VERSION
+    buckets = database(view, _conf_state(members), str(version) if has_storage_version else "")
+    cluster = dict(view.items(Bucket.CLUSTER))
+    if version is not None:
+        cluster[CLUSTER_VERSION_KEY] = str(version).encode()
+    if not has_storage_version:
+        cluster.pop(DOWNGRADE_KEY, None)
+    encoded = {f"{number:x}".encode(): encode_member(member) for number, member in members.members.items()}
+    buckets[NAMES[Bucket.CLUSTER]] = lambda: sorted(cluster.items())
+    buckets[NAMES[Bucket.MEMBERS]] = lambda: sorted(encoded.items())
+    descriptor = os.open(staging.backend, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    with open(descriptor, "w+b") as file:
+        bolt.write_file(file, buckets)
+        file.flush()
+        sync_file(descriptor)

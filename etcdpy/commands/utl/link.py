@@ -1,0 +1,37 @@
+"""The command `link`, which creates `etcd`, `etcdctl` and `etcdutl` symlinks to etcdpy's programs."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import CommandError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+
+__all__ = ["link"]
+
+PROGRAMS: Final = {"etcd": "etcdpy", "etcdctl": "etcdpyctl", "etcdutl": "etcdpyutl"}
+
+
+def link(arguments: Sequence[str], options: Options) -> None:
+    """Create the three symlinks in a directory. Existing files are never replaced."""
+    if len(arguments) != 1:
+        raise CommandError("link needs one directory")
+    directory = Path(arguments[0])
+    installed = Path(sys.argv[0]).resolve().parent
+    links = {directory / name: installed / program for name, program in PROGRAMS.items()}
+    for path, program in links.items():
+        if not program.exists():
+            raise CommandError(f"{program} does not exist; run the installed program etcdpyutl")
+        if os.path.lexists(path) and path.resolve() != program:
+            raise CommandError(f"{path} exists already")
+    directory.mkdir(parents=True, exist_ok=True)
+    for path, program in links.items():
+        if not path.is_symlink():
+            path.symlink_to(program)

@@ -1,0 +1,90 @@
+"""Entry point of `etcdpyutl`: parses the command line, runs the command and reports errors.
+
+The program has the commands, flags, output, errors and exit codes of etcdutl 3.7, and works on the data
+directories of both etcdpy and etcd. The additional commands `import` and `export` convert a stopped member
+from etcd to etcdpy and back.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+from typing import TYPE_CHECKING, Final
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
+from etcdpy.commands.commandline.help import usage_text
+from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
+from etcdpy.commands.utl.commands import ROOT
+from etcdpy.commands.utl.output import os_error_text
+from etcdpy.foundation.escaping import printable
+from etcdpy.raft.errors import RaftError
+from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.membership import CorruptMembership
+from etcdpy.state.mvcc import CorruptStore
+from etcdpy.storage import bolt, wal
+from etcdpy.storage.backend import BackendError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+__all__ = ["ROOT", "main"]
+
+# Errors caused by damaged files or disk failures. Unexpected exceptions are bugs and print a traceback.
+FILE_ERRORS: Final = (
+    bolt.BoltError,
+    wal.WalError,
+    BackendError,
+    CorruptStore,
+    CorruptMembership,
+    BootstrapError,
+    DataDirectoryError,
+    RaftError,
+    DecodeError,
+    ValueError,
+)
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the command with `argv` (without the program's name) and return its exit code."""
+    try:
+        invocation = parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True)
+        assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
+        invocation.command.run(invocation.arguments, invocation.options)
+    except HelpRequested as request:
+        sys.stdout.write(usage_text(ROOT, request.command))
+        return 0
+    except UsageError as error:
+        return _report_usage_error(error)
+    except CommandError as error:
+        return _report_error(str(error), error.code)
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT  # the shell's convention for termination by a signal
+    except MemoryError:
+        return _report_error("there is not enough memory", EXIT_ERROR)
+    except OSError as error:
+        return _report_error(os_error_text(error), EXIT_ERROR)
+    except FILE_ERRORS as error:
+        return _report_error(str(error), EXIT_ERROR)
+    return 0
+
+
+def _report_error(text: str, code: int) -> int:
+    sys.stderr.write(printable(f"Error: {text}\n", keep="\n\t"))
+    return code
+
+
+def _report_usage_error(error: UsageError) -> int:
+    """Print the error, the usage and the error again, as etcdutl does; return the exit code."""
+    if str(error).startswith("Unknown help topic"):
+        sys.stderr.write(f"{error}\n{usage_text(ROOT, ROOT)}")
+        return 0
+    usage = f"{error.hint}\n" if error.command is None else usage_text(ROOT, error.command) + "\n"
+    sys.stderr.write(f"Error: {error}\n{usage}Error: {error}\n")
+    return EXIT_ERROR
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

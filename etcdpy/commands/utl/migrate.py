@@ -1,0 +1,166 @@
+"""The command `migrate`: sets the storage version in the database of a stopped etcd or etcdpy member.
+
+The schemas of etcd's versions differ in one row, `meta/storageVersion`, which a database of etcd 3.5 does not
+have. A downgrade is refused if the log has entries after the last raft snapshot that the older version cannot
+read. `--force` skips this check.
+
+A running etcdpy member derives its storage version from the cluster version, so the value set here is
+overwritten at its next start.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.go_text import parse_int
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.database import (
+    is_lmdb,
+    open_bbolt,
+    open_lmdb,
+    read_bucket,
+    require_exists,
+    rewrite_bbolt,
+)
+from etcdpy.commands.utl.lock import lock_data_directory
+from etcdpy.commands.utl.output import log_info, log_warning
+from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
+from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.raft.messages import EntryType
+from etcdpy.server.snapshots import FIRST_WITH_STORAGE_VERSION, STORAGE_VERSION, TERM
+from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.cluster.version import Version
+from etcdpy.storage.backend import Bucket, explained
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.proto.raft_pb2 import Entry as WireEntry
+    from etcdpy.server.startup.bootstrap import Layout
+
+__all__ = ["migrate"]
+
+OLDEST = Version(3, 5)
+NEWEST = Version.parse(ETCD_VERSION).without_patch
+
+
+def migrate(arguments: Sequence[str], options: Options) -> None:
+    """Migrate the database of a data directory to the storage version `--target-version`."""
+    target = _parse_target(options.text("target-version"))
+    layout = resolve_layout(options.text("data-dir"), "")
+    require_exists(layout.backend)
+    with lock_data_directory(layout, options.seconds("timeout")), explained(layout.backend):
+        current = _read_version(layout.backend)
+        if current == target:
+            log_info("storage version up-to-date", storage_version=current.short)
+            return
+        try:
+            steps = _plan_steps(current, target)
+            if target < current:
+                _check_log(layout, target)
+        except CommandError as fault:
+            if not options.is_set("force"):
+                raise
+            log_info("normal migrate failed, trying with force", error=str(fault))
+            _write_version(layout.backend, target)
+            if target < FIRST_WITH_STORAGE_VERSION:
+                log_warning("forcefully cleared storage version")
+            else:
+                log_warning("forcefully set storage version", storage_version=target.short)
+            return
+        _write_version(layout.backend, target)
+        for step in steps:
+            log_info("updated storage version", new_storage_version=step)
+
+
+def _parse_target(text: str) -> Version:
+    if text.count(".") != 1:
+        raise CommandError(f'wrong target version format, expected "X.Y", got "{text}"', EXIT_BAD_ARGUMENTS)
+    try:
+        major, minor = (parse_int(part, 10) for part in text.split("."))
+    except ValueError as error:
+        raise CommandError(f"failed to parse target version: {error}", EXIT_BAD_ARGUMENTS) from error
+    version = Version(major, minor)
+    if version < OLDEST:
+        raise CommandError(
+            f'target version "{text}" not supported. Minimal "{OLDEST.short}"', EXIT_BAD_ARGUMENTS
+        )
+    return version
+
+
+def _plan_steps(current: Version, target: Version) -> list[Version]:
+    """Return the storage versions to migrate through, ending with the target.
+
+    Raises CommandError if a version is unknown.
+    """
+    if current.major != target.major:
+        raise CommandError("cannot create migration plan: changing major storage version is not supported")
+    is_upgrade = current < target
+    step = 1 if is_upgrade else -1
+    versions = [Version(current.major, minor) for minor in range(current.minor, target.minor + step, step)]
+    for version in versions[1:] if is_upgrade else versions[:-1]:
+        if version > NEWEST:
+            raise CommandError(f'cannot create migration plan: version "{version}" is not supported')
+    return versions[1:]
+
+
+def _check_log(layout: Layout, target: Version) -> None:
+    """Raise CommandError if the log has entries that a server of the target version cannot read."""
+    needed = max((_needed_version(entry) for entry in read_member(layout).entries), default=OLDEST)
+    if target < needed:
+        raise CommandError(
+            "cannot downgrade storage, WAL contains newer entries, as the target version "
+            f"({target}) is lower than the version ({needed}) detected from WAL logs"
+        )
+
+
+def _needed_version(entry: WireEntry) -> Version:
+    """Return the oldest version that can read an entry. Only `downgrade_version_test` needs more than 3.5."""
+    if EntryType(entry.Type) is EntryType.NORMAL:
+        try:
+            request = InternalRaftRequest.FromString(entry.Data)
+        except DecodeError:  # a request of etcd 2, which is encoded differently
+            return OLDEST
+        if request.HasField("downgrade_version_test"):
+            return Version.parse(request.downgrade_version_test.ver)
+    return OLDEST
+
+
+def _read_version(path: Path) -> Version:
+    if not is_lmdb(path):
+        with open_bbolt(path) as reader:
+            return _version_of(dict(read_bucket(reader, Bucket.META)))
+    with open_lmdb(path) as backend:
+        if backend.get(Bucket.META, STORAGE_VERSION) is None:
+            version = Membership(backend).cluster_version
+            return OLDEST if version is None else max(version, OLDEST)
+        return _version_of(dict(backend.items(Bucket.META)))
+
+
+def _version_of(meta: dict[bytes, bytes]) -> Version:
+    stored = meta.get(STORAGE_VERSION)
+    if stored:
+        return Version.parse(stored.decode())
+    if not int.from_bytes(meta.get(TERM, b""), "big"):
+        raise CommandError("missing term information")
+    return OLDEST
+
+
+def _write_version(path: Path, version: Version) -> None:
+    if is_lmdb(path):
+        with open_lmdb(path) as backend:
+            backend.put(Bucket.META, STORAGE_VERSION, str(version).encode())
+            backend.flush_sync()
+        return
+    with open_bbolt(path) as reader:
+        meta = dict(read_bucket(reader, Bucket.META))
+    meta.pop(STORAGE_VERSION, None)
+    if version >= FIRST_WITH_STORAGE_VERSION:
+        meta[STORAGE_VERSION] = str(version).encode()
+    rewrite_bbolt(path, meta)

@@ -1,0 +1,189 @@
+"""The commands `snapshot status` and `snapshot restore`.
+
+A restore creates the data directory for a member of a new cluster that starts with existing data. The ids are
+computed from the flags. As in any new cluster, the log contains one committed configuration change per
+member. The Raft snapshot and the database are at the index of the last of these changes.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.utl.backup_file import open_backup
+from etcdpy.commands.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
+from etcdpy.commands.utl.database import (
+    Position,
+    require_exists,
+    write_database,
+)
+from etcdpy.commands.utl.file_kind import damaged
+from etcdpy.commands.utl.live_keys import LiveKeys
+from etcdpy.commands.utl.lock import lock_database
+from etcdpy.commands.utl.output import ResultValue, check_format, log_info, print_result
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
+from etcdpy.server.member import Identity
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
+from etcdpy.state.cluster.bootstrap import check_advertised_urls, initial_conf_changes, new_cluster
+from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls
+from etcdpy.state.cluster.v2_format import ClusterState, dump_store
+from etcdpy.state.mvcc import CorruptStore
+from etcdpy.storage import bolt
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.utl.database import Contents
+    from etcdpy.server.startup.bootstrap import Layout
+    from etcdpy.state.cluster.bootstrap import Cluster
+
+__all__ = ["read_member_flags", "restore", "status", "write_member"]
+
+
+def status(arguments: Sequence[str], options: Options) -> None:
+    """Verify a snapshot or the database of a stopped member, and print its hash, revision and size."""
+    if len(arguments) != 1:
+        raise CommandError("snapshot status requires exactly one argument", EXIT_BAD_ARGUMENTS)
+    path = Path(arguments[0])
+    require_exists(path)
+    check_format(options.text("write-out"))
+    with lock_database(path, options.seconds("timeout")):
+        result = _read_status(path)
+    print_result(
+        (
+            ResultValue("hash", f"{result.hash:x}", "Hash", "hash", result.hash),
+            ResultValue("revision", str(result.revision), "Revision", "revision", result.revision),
+            ResultValue("total keys", str(result.total_keys), "Keys", "totalKey", result.total_keys),
+            ResultValue("total size", human_bytes(result.total_size), "Size", "totalSize", result.total_size),
+            ResultValue("version", result.version, "Version", "version", result.version),
+        ),
+        options.text("write-out"),
+    )
+
+
+def _read_status(path: Path) -> bolt.Status:
+    """Return a file's status. For an etcdpy database, all fields but the size match a snapshot of it."""
+    try:
+        with open_backup(path) as contents, closing(LiveKeys()) as keys:
+            return bolt.summarize(contents.buckets, contents.size_bytes, keys)
+    except bolt.CorruptFile as error:
+        raise CommandError(f"snapshot file integrity check failed. 1 errors found.\n{error}") from error
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreOptions:
+    """Validated options of `snapshot restore`."""
+
+    file: Path
+    layout: Layout
+    cluster: Cluster
+    skip_digest_check: bool
+    bump: int
+    map_bytes: int
+
+
+def restore(arguments: Sequence[str], options: Options) -> None:
+    """Create the data directory of a new member from a snapshot or a copy of a member's database."""
+    if len(arguments) != 1:
+        raise CommandError("snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
+    settings = _read_options(Path(arguments[0]), options)
+    layout = settings.layout
+    paths = {
+        "path": settings.file,
+        "wal_dir": layout.wal_dir,
+        "data_dir": layout.data_dir,
+        "snap_dir": layout.snap_dir,
+        "initial_memory_map_size": settings.map_bytes,
+    }
+    with create_data_directory(layout) as staging:
+        log_info("restoring snapshot", **paths)
+        try:
+            _restore(settings, staging)
+        except (bolt.CorruptFile, CorruptStore) as error:
+            raise damaged(str(settings.file), str(error)) from error
+        for member in settings.cluster.members:
+            log_info(
+                "added member",
+                cluster_id=f"{settings.cluster.id:x}",
+                local_member_id="0",
+                added_peer_id=f"{member.id:x}",
+                added_peer_peer_urls=list(member.peer_urls),
+                added_peer_is_learner=member.is_learner,
+            )
+    log_info("restored snapshot", **paths)
+
+
+def _read_options(file: Path, options: Options) -> RestoreOptions:
+    bump = options.number("bump-revision")
+    if options.is_set("mark-compacted") != (bump > 0):
+        raise CommandError("--mark-compacted required if --revision-bump > 0", EXIT_BAD_ARGUMENTS)
+    cluster, layout = read_member_flags(options)
+    map_bytes = options.number("initial-memory-map-size")
+    return RestoreOptions(file, layout, cluster, options.is_set("skip-hash-check"), bump, map_bytes)
+
+
+def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
+    """Return the new cluster and the directories that the flags of a restore describe."""
+    advertised = parse_urls(options.text("initial-advertise-peer-urls").split(","))
+    urls_by_name = parse_initial_cluster(options.text("initial-cluster"))
+    name = options.text("name")
+    cluster = new_cluster(urls_by_name, options.text("initial-cluster-token"), name)
+    check_advertised_urls(advertised, urls_by_name, name, _resolve)
+    return cluster, resolve_layout(options.text("data-dir") or f"{name}.etcd", options.text("wal-dir"))
+
+
+def _resolve(url: str) -> str:
+    # Imported here because it loads an HTTP client, which takes half a second. Only `restore` needs it.
+    from etcdpy.api.peer.initial_cluster import resolve_url
+
+    return resolve_url(url)
+
+
+def _restore(settings: RestoreOptions, staging: Layout) -> None:
+    needs_digest = not settings.skip_digest_check
+    with open_backup(settings.file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
+        write_member(contents, staging, settings.cluster, settings.bump)
+
+
+def write_member(
+    contents: Contents,
+    staging: Layout,
+    cluster: Cluster,
+    bump: int,
+    v2_rows: Iterable[tuple[bytes, bytes]] = (),
+    identity_rows: Iterable[tuple[bytes, bytes]] = (),
+) -> None:
+    """Write the database and the log of the local member of a new cluster. See `write_database`."""
+    members = {member.id: member for member in cluster.members}
+    head = Snapshot(
+        len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
+    )
+    position = Position(head.index, head.term)
+    write_database(
+        contents,
+        staging.backend,
+        position,
+        ClusterState(members),
+        bump=bump,
+        v2_rows=v2_rows,
+        identity_rows=identity_rows,
+    )
+    log = create_log(staging, Identity(cluster.local.id, cluster.id))
+    state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
+    log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)
+    finish_log(staging, log, head, [], state)
+
+
+def _first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:
+    entries = []
+    for index, change in enumerate(initial_conf_changes(cluster.members), start=1):
+        data = raft_codec.encode_conf_change(change)
+        entry = Entry(BOOTSTRAP_TERM, index, EntryType.CONF_CHANGE, data)
+        entries.append((index, raft_codec.encode_entry(entry)))
+    return entries

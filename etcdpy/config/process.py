@@ -1,0 +1,126 @@
+"""Common setup for server processes: the event loop, stop signals and systemd readiness notification."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import signal
+import socket
+import threading
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from etcdpy.config.logs.line_queue import flush_all, queue_standard_error
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from etcdpy.config.logs.logger import Logger
+
+T = TypeVar("T")
+
+# The signals that stop a server, with the names that Go writes to the log.
+SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
+# OPEN_MAX on macOS, which reports an infinite hard limit but may reject a soft limit above this value.
+MACOS_DESCRIPTORS_MAX = 10_240
+# How long an exiting process waits for its threads. A thread may hang in a DNS lookup, for example.
+THREADS_WAIT_S = 3.0
+
+
+def run(program: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on a new event loop (uvloop, if it is installed).
+
+    If a thread still hangs after the coroutine finishes, force the process to exit: with the signal or the
+    exit status that the coroutine returned, or otherwise with status 1.
+    """
+    queue_standard_error()
+    try:
+        import uvloop
+
+        loop_factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
+    except ImportError:
+        loop_factory = asyncio.new_event_loop
+    result: T | None = None
+    watchdog = threading.Timer(THREADS_WAIT_S, lambda: _exit_now(result))
+    try:
+        with asyncio.Runner(loop_factory=loop_factory) as runner:
+            try:
+                result = runner.run(program)
+                if isinstance(result, signal.Signals):
+                    signal.signal(result, signal.SIG_DFL)  # only the main thread may set handlers
+                return result
+            finally:
+                with suppress(RuntimeError):  # not enough memory to start a thread
+                    watchdog.start()
+    finally:
+        watchdog.cancel()
+
+
+def _exit_now(result: object) -> None:
+    flush_all()
+    if isinstance(result, signal.Signals):
+        os.kill(os.getpid(), result)
+        result = 0  # PID 1 survives the signal
+    os._exit(result if isinstance(result, int) else 1)
+
+
+def stop_signal() -> asyncio.Future[signal.Signals]:
+    """Return a future that resolves with the first SIGINT or SIGTERM received."""
+    loop = asyncio.get_running_loop()
+    received: asyncio.Future[signal.Signals] = loop.create_future()
+
+    def on_signal(which: signal.Signals) -> None:
+        if not received.done():
+            received.set_result(which)
+
+    for which in SIGNAL_NAMES:
+        loop.add_signal_handler(which, on_signal, which)
+    return received
+
+
+def end_by(which: signal.Signals) -> int:
+    """Re-raise a signal after a graceful shutdown, so that the parent process sees why this one exited.
+
+    PID 1 in a container is not killed by the signal. In that case, return the exit code to use.
+    """
+    flush_all()
+    signal.signal(which, signal.SIG_DFL)
+    os.kill(os.getpid(), which)
+    return 0
+
+
+def raise_descriptor_limit() -> None:
+    """Raise the soft file descriptor limit to the hard limit, as Go programs do.
+
+    Each connection needs a descriptor. The limit is process-wide, so do not call this in an embedded member.
+    """
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    for wanted in (hard, MACOS_DESCRIPTORS_MAX):
+        if soft != hard and (wanted == hard or wanted > soft):
+            with suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                return
+
+
+def notify_init(log: Logger) -> None:
+    """Notify systemd that the server is ready. Units with `Type=notify`, such as Debian's, wait for this."""
+    log.info("notifying init daemon")
+    if path := os.environ.get("NOTIFY_SOCKET", ""):
+        # Sending blocks while systemd's queue is full.
+        threading.Thread(target=_notify, args=(path, log), name="etcdpy-notify", daemon=True).start()
+    else:
+        _notify(path, log)
+
+
+def _notify(path: str, log: Logger) -> None:
+    try:
+        if path:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
+                # A leading @ represents the NUL byte of an abstract socket address.
+                notices.connect("\0" + path[1:] if path.startswith("@") else path)
+                notices.send(b"READY=1")
+    except OSError as error:
+        log.error("failed to notify systemd for readiness", error=str(error))
+    else:
+        log.info("successfully notified init daemon")

@@ -1,0 +1,88 @@
+"""Keeps modules importable under the paths that they had in earlier releases.
+
+An old path yields the same module object as the new one, with a DeprecationWarning. `python -m` accepts an
+old path without a warning.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from types import CodeType, ModuleType
+
+
+def _into(package: str, names: str, old_package: str = "etcdpy") -> dict[str, str]:
+    return {f"{old_package}.{name}": f"{old_package}.{package}.{name}" for name in names.split()}
+
+
+# Old path to new path. A package's row also covers its modules, unless they have rows of their own.
+MOVED: Final = {
+    **_into("commands", "cli commandline config_check container ctl proxy utl"),
+    **_into("operations", "backup console doctor join tracing"),
+    **_into("api", "peer rpc v2"),
+    **_into("net", "http1 http2 srv_records tls"),
+    **_into("config", "logs process"),
+    **_into("state", "auth cluster lease mvcc usage"),
+    **_into("storage", "backend bolt wal"),
+    **_into("proto", "wire"),
+    **_into("foundation", "compilation deprecated durations escaping fsync interruption memory metrics"),
+    **_into("foundation", "redaction systems text_input"),
+}
+
+
+def new_path(name: str) -> str | None:
+    """Return the current path of a module that has moved, or None."""
+    package = name
+    while package and package not in MOVED:
+        package = package.rpartition(".")[0]
+    return MOVED[package] + name.removeprefix(package) if package else None
+
+
+class OldPaths:
+    """The import system's finder and loader for old paths."""
+
+    @classmethod
+    def install(cls) -> None:
+        """Become the first finder. Any other would load the modules of a moved package a second time."""
+        if sys.meta_path[:1] != [cls]:
+            sys.meta_path = [cls, *(finder for finder in sys.meta_path if finder is not cls)]
+
+    @classmethod
+    def find_spec(cls, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        """Return the spec of an old path, or None for any other name."""
+        new = new_path(name)
+        moved = find_spec(new) if new else None
+        if moved is None:
+            return None
+        spec = ModuleSpec(name, cls, origin=moved.origin)  # type: ignore[arg-type]  # a class as loader
+        spec.submodule_search_locations = moved.submodule_search_locations
+        return spec
+
+    @staticmethod
+    def create_module(spec: ModuleSpec) -> None:
+        """Request a placeholder, so that the import system leaves the real module's attributes alone."""
+
+    @classmethod
+    def exec_module(cls, placeholder: ModuleType) -> None:
+        """Replace the placeholder with the real module."""
+        old, new = placeholder.__name__, str(new_path(placeholder.__name__))
+        cls.install()  # pytest, for example, may have put its own finder first in the meantime
+        level, frame = 2, sys._getframe(1)
+        while frame.f_globals.get("__name__", "").partition(".")[0] == "importlib" and frame.f_back:
+            level += "_bootstrap" not in frame.f_code.co_filename  # `warn` skips those frames by itself
+            frame = frame.f_back
+        if frame.f_globals.get("__name__") != "runpy":
+            warnings.warn(f"{old} is deprecated; use {new}", DeprecationWarning, stacklevel=level)
+        sys.modules[old] = import_module(new)
+
+    @staticmethod
+    def get_code(name: str) -> CodeType:
+        """Return the code for `python -m`."""
+        spec: Any = find_spec(str(new_path(name)))
+        return spec.loader.get_code(spec.name)  # type: ignore[no-any-return]

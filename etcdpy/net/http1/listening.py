@@ -1,0 +1,144 @@
+"""Binds, starts and closes listening sockets, working around bugs in uvloop and asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import ipaddress
+import socket
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.state.cluster.urls import is_ip
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.config.settings import Config
+    from etcdpy.state.cluster.urls import Url
+
+WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
+# TCP keepalive settings: as in Go, an unresponsive connection is closed after 150 seconds. macOS calls the
+# idle time TCP_KEEPALIVE.
+KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+
+
+async def bind_url(
+    factory: Callable[[], asyncio.Protocol], url: Url, config: Config, **options: Any
+) -> asyncio.Server:
+    """Bind the TCP address of one of the listen URLs in `config`, without accepting connections yet."""
+    listened = (
+        *config.listen_client_urls,
+        *config.listen_client_http_urls,
+        *config.listen_metrics_urls,
+        *config.listen_peer_urls,
+    )
+    # If `0.0.0.0:2379` is listed with `[::]:2379` or `[::1]:2379`, each URL binds only its own address
+    # family.
+    is_shared = url.port != 0 and any(one.port == url.port and one.host != url.host for one in listened)
+    reuse_port = config.socket_reuse_port or None
+    return await bind(factory, url.host, url.port, is_dual=not is_shared, reuse_port=reuse_port, **options)
+
+
+async def bind(
+    factory: Callable[[], asyncio.Protocol], host: str, port: int, *, is_dual: bool = True, **options: Any
+) -> asyncio.Server:
+    """Bind a TCP address, without accepting connections yet. Raises OSError.
+
+    Args:
+        is_dual: `0.0.0.0` and `::` each mean all IPv4 and IPv6 addresses, as in Go. Each family gets its own
+            socket, so that IPv4 addresses do not appear as `::ffff:a.b.c.d` in checks and logs.
+        options: passed to `create_server`.
+    """
+    if is_dual and is_wildcard(host):
+        hosts = [one for one, family in WILDCARDS.items() if is_local(family, (one, 0))]
+        if port == 0 and socket.has_dualstack_ipv6():
+            port = _free_port()
+    else:
+        hosts = await existing_addresses(host)
+    server = await asyncio.get_running_loop().create_server(
+        factory, hosts, port, start_serving=False, **options
+    )
+    for listening in server.sockets:
+        enable_keepalive(listening)  # accepted sockets inherit it
+    return server
+
+
+def is_wildcard(host: str) -> bool:
+    """Return whether a host is `0.0.0.0` or any form of `::`."""
+    return is_ip(host) and ipaddress.ip_address(host).is_unspecified
+
+
+def _free_port() -> int:
+    """Return a port that is free for both IPv4 and IPv6."""
+    with socket.socket(socket.AF_INET6) as probe:
+        probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        probe.bind(("::", 0))
+        return int(probe.getsockname()[1])
+
+
+def enable_keepalive(connection: Any) -> None:
+    """Enable TCP keepalive, so that the kernel closes the socket if the remote end disappears."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in KEEPALIVE.items():
+        if hasattr(socket, name):
+            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+async def existing_addresses(host: str) -> list[str]:
+    """Return the addresses of `host` that are local to this machine, or `[host]` if none is.
+
+    In many containers `localhost` also resolves to ::1, which is not configured there, so binding all
+    resolved addresses would fail.
+
+    Raises:
+        OSError: the name does not resolve.
+    """
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(
+            host, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )
+    except socket.gaierror as error:
+        raise OSError(f"lookup {host}: {error.strerror}") from error
+    if len(found) == 1:
+        return [host]
+    return [str(address[0]) for family, _, _, _, address in found if is_local(family, address)] or [host]
+
+
+def is_local(family: int, address: tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]) -> bool:
+    """Return whether `address` is local to this machine. Its port must be 0."""
+    try:
+        with socket.socket(family, socket.SOCK_STREAM) as probe:
+            probe.bind(address)
+    except OSError as error:
+        return error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+    return True
+
+
+async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
+    """Start accepting connections.
+
+    Raises:
+        OSError: another socket is listening on the same address, although `bind` succeeded (SO_REUSEPORT).
+    """
+    for listener in listeners:
+        for bound in listener.sockets:
+            # uvloop ignores an error of listen() and drops the socket, so listen() is called here first.
+            with socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate:
+                duplicate.listen()
+        await listener.start_serving()
+
+
+async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
+    """Stop accepting connections and close the listeners.
+
+    asyncio accepts a connection in one iteration of the event loop and creates its transport in the next one.
+    If the listener is closed in between, the transport fails, the connection is never closed and its client
+    hangs. So the listeners stop accepting first and are closed one iteration later.
+    """
+    loop = asyncio.get_running_loop()
+    for listener in listeners:
+        for listening in listener.sockets:
+            loop.remove_reader(listening.fileno())
+    await asyncio.sleep(0)
+    for listener in listeners:
+        listener.close()

@@ -1,0 +1,118 @@
+"""An HTTP/1.1 server: creates connections, runs the handler and enforces server-wide limits."""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from typing import TYPE_CHECKING
+
+from etcdpy.net.http1.connection import ServerConnection
+from etcdpy.net.http1.limits import HttpLimits
+from etcdpy.net.http1.messages import run_handler
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.net.http1.messages import Handler, Request
+
+
+def _do_nothing(connection: ServerConnection) -> None:
+    """Default callback for closed connections."""
+
+
+class HttpServer:
+    """An HTTP/1.1 server that owns no listening sockets. Pass it to listeners as their protocol factory.
+
+    Args:
+        handler: called for each request.
+        report: called with unexpected exceptions raised by the handler.
+    """
+
+    def __init__(
+        self, handler: Handler, report: Callable[[Exception], None], limits: HttpLimits | None = None
+    ) -> None:
+        self.handler = handler
+        self.report = report
+        self.limits = limits or HttpLimits()
+        self.loop = asyncio.get_running_loop()
+        self.connections: dict[ServerConnection, None] = {}  # an ordered set keeps simulations deterministic
+        self._evicted: set[ServerConnection] = set()  # aborted, but not yet reported as closed
+        self.tasks: set[asyncio.Task[None]] = set()
+        self._is_closing = False
+        self._empty = asyncio.Event()
+
+    def __call__(self, on_closed: Callable[[ServerConnection], None] = _do_nothing) -> ServerConnection:
+        """Return the protocol of a new connection. `on_closed` is called when the connection is closed."""
+        return ServerConnection(self, on_closed)
+
+    def start(self, request: Request) -> asyncio.Task[None]:
+        """Start the handler of a request. Also used for HTTP/2 requests."""
+        task = self.loop.create_task(run_handler(request, self.handler, self.report))
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        return task
+
+    def add(self, connection: ServerConnection) -> None:
+        """Register a new connection.
+
+        Above the connection limit, close the connections that have been silent the longest. With a large
+        limit, several are closed at once, because finding them requires a scan of all connections.
+        """
+        self.connections[connection] = None
+        connections_max = self.limits.connections_max
+        if self._is_closing:
+            connection.abort()
+        elif connections_max is not None and len(self.connections) - len(self._evicted) > connections_max:
+            silent = [
+                (since, number, one)
+                for number, one in enumerate(self.connections)
+                if (since := one.silent_since) is not None and not one.transport.is_closing()
+            ]
+            for _, _, one in heapq.nsmallest(1 + connections_max // 128, silent):
+                self._evicted.add(one)
+                one.abort()
+
+    def remove(self, connection: ServerConnection) -> None:
+        """Remove a closed connection."""
+        self.connections.pop(connection, None)
+        self._evicted.discard(connection)
+        if not self.connections:
+            self._empty.set()
+
+    def tick(self, now: float) -> None:
+        """Enforce all timeouts. Called about once a second."""
+        for connection in list(self.connections):
+            connection.tick(now)
+        self.close_slow_readers(now)
+
+    def close_slow_readers(self, now: float) -> None:
+        """If unsent bytes exceed the limit, close stalled connections, largest buffer first."""
+        unsent = [(one.unsent_bytes, one) for one in self.connections if one.checks_stalls]
+        total = sum(size for size, _ in unsent)
+        if total <= self.limits.unsent_bytes_max:
+            return
+        for size, connection in sorted(unsent, key=lambda one: one[0], reverse=True):
+            if total <= self.limits.unsent_bytes_max:
+                break
+            if connection.is_stuck(now, self.limits.closing_seconds):
+                connection.abort()
+                total -= size
+
+    async def close(self, grace_s: float) -> None:
+        """Wait up to `grace_s` seconds for requests in progress, then close all connections."""
+        self._is_closing = True
+        for connection in list(self.connections):
+            connection.shutdown()
+        await self._until_empty(grace_s)
+        for connection in list(self.connections):
+            connection.abort()
+        await self._until_empty(grace_s)
+
+    async def _until_empty(self, seconds: float) -> None:
+        if self.connections:
+            self._empty.clear()
+            try:
+                async with asyncio.timeout(seconds):
+                    await self._empty.wait()
+            except TimeoutError:
+                pass

@@ -1,0 +1,131 @@
+"""The server side of a WebSocket connection, built on `wsproto` and an HTTP/1.1 request."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+from hashlib import sha1
+from typing import TYPE_CHECKING
+
+from wsproto.connection import Connection, ConnectionState, ConnectionType
+from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
+from wsproto.utilities import LocalProtocolError, RemoteProtocolError
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from etcdpy.net.http1.http1_request import Http1Request
+
+_KEY_SUFFIX = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
+TOO_LARGE = 1009
+
+
+class WebSocket:
+    """One WebSocket connection.
+
+    Args:
+        message_bytes_max: a client that sends a larger message is disconnected.
+        ping_seconds: a client that is silent for this time gets a ping, and is disconnected if it stays
+            silent for the same time again.
+        close_seconds: how long to wait for the client's close frame.
+    """
+
+    def __init__(
+        self, request: Http1Request, message_bytes_max: int, ping_seconds: float, close_seconds: float
+    ) -> None:
+        self._request = request
+        self._message_bytes_max = message_bytes_max
+        self._ping_seconds = ping_seconds
+        self._close_seconds = close_seconds
+        self._protocol = Connection(ConnectionType.SERVER)
+        self._closed = asyncio.Event()
+
+    def accept(self, protocols: tuple[str, ...]) -> bool:
+        """Complete the handshake, choosing the first of the client's subprotocols that is in `protocols`.
+
+        Return False without sending anything if the request is not a valid handshake.
+        """
+        headers = self._request.headers
+        key = headers.get("sec-websocket-key", "")
+        if not key or headers.get("sec-websocket-version") != "13" or self._request.method != "GET":
+            return False
+        # RFC 6455 requires SHA-1.
+        digest = b64encode(sha1(key.encode("latin-1") + _KEY_SUFFIX).digest()).decode()
+        fields = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": digest}
+        offered = [name.strip() for name in headers.get("sec-websocket-protocol", "").split(",")]
+        chosen = next((name for name in offered if name in protocols), None)
+        if chosen is not None:
+            fields["Sec-WebSocket-Protocol"] = chosen
+        self._request.upgrade(fields)
+        return True
+
+    async def messages(self) -> AsyncIterator[bytes]:
+        """Yield the client's messages until one side closes. Text is encoded as UTF-8."""
+        pieces: list[bytes] = []
+        size = 0
+        while (data := await self._receive()) is not None:
+            try:
+                self._protocol.receive_data(data or None)
+                for event in self._protocol.events():
+                    if isinstance(event, Ping):
+                        self._request.write_raw(self._protocol.send(event.response()))
+                    elif isinstance(event, CloseConnection):
+                        self._closed.set()
+                        if self._protocol.state is not ConnectionState.CLOSED:
+                            self._request.write_raw(self._protocol.send(event.response()))
+                        return
+                    elif isinstance(event, TextMessage | BytesMessage):
+                        piece = event.data.encode() if isinstance(event, TextMessage) else bytes(event.data)
+                        pieces.append(piece)
+                        size += len(piece)
+                        if size > self._message_bytes_max:
+                            self._send_close(TOO_LARGE)
+                            return
+                        if event.message_finished:
+                            yield b"".join(pieces)
+                            pieces, size = [], 0
+            except RemoteProtocolError as error:
+                if isinstance(error.event_hint, CloseConnection):
+                    self._send_close(error.event_hint.code)
+                return
+
+    async def _receive(self) -> bytes | None:
+        """Return the next bytes, None if the client has disconnected or does not respond to a ping."""
+        for _ in range(2):
+            try:
+                async with asyncio.timeout(self._ping_seconds):
+                    return await self._request.body.read_some() or None
+            except TimeoutError:
+                self._request.write_raw(self._protocol.send(Ping()))
+        return None
+
+    async def send(self, *parts: str) -> None:
+        """Send a text message as one frame per part, then wait until the write buffer has drained.
+
+        Raises:
+            ConnectionError: the WebSocket is closed.
+        """
+        for number, part in enumerate(parts, 1):
+            if number > 1:
+                await asyncio.sleep(0)
+            frame = TextMessage(part, message_finished=number == len(parts))
+            try:
+                self._request.write_raw(self._protocol.send(frame))
+            except LocalProtocolError as error:
+                raise ConnectionResetError("the WebSocket is closed") from error
+        await self._request.drain()
+
+    def _send_close(self, code: int) -> None:
+        try:
+            self._request.write_raw(self._protocol.send(CloseConnection(code)))
+        except LocalProtocolError:
+            pass  # already closed
+
+    async def close(self, code: int = 1000) -> None:
+        """Send a close frame and wait for the client's reply. Another task must keep reading `messages`."""
+        self._send_close(code)
+        try:
+            async with asyncio.timeout(self._close_seconds):
+                await self._closed.wait()
+        except TimeoutError:
+            pass

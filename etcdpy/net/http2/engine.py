@@ -1,0 +1,775 @@
+"""The HTTP/2 engine for one server connection: parses received frames and enforces RFC 9113.
+
+`receive_data` parses the input in one pass and dispatches each frame through a table indexed by frame type.
+Each connection phase has its own table, so the common path needs no phase checks. Before the peer's SETTINGS
+only SETTINGS is allowed, inside a header block only CONTINUATION, and after closing all frames are ignored.
+Incomplete frames and frames beyond `frames_max` are buffered for the next call.
+
+Protocol errors by the peer never escape as exceptions. A `StreamFault` results in RST_STREAM and `on_reset`.
+A `ConnectionFault` results in GOAWAY and `on_reset` for every open stream, and sets `closed`.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Final, NoReturn
+
+from etcdpy.net.http2 import frames
+from etcdpy.net.http2.errors import ConnectionFault, ErrorCode, StreamFault
+from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, STREAM_ID_MAX, WINDOW_MAX, WINDOW_UPDATE
+from etcdpy.net.http2.handler import Handler
+from etcdpy.net.http2.headers import Field, RequestHeaders, build_request, build_trailers
+from etcdpy.net.http2.hpack import Decoder
+from etcdpy.net.http2.keepalive import Keepalive, PingPolicy
+from etcdpy.net.http2.limits import Limits, TokenBucket
+from etcdpy.net.http2.queue_memory import QueueMemory
+from etcdpy.net.http2.receive_windows import ReceiveWindows
+from etcdpy.net.http2.request_cache import RequestCache
+from etcdpy.net.http2.sender import BYTES_UNLIMITED, Stream
+from etcdpy.net.http2.stalls import StallCheck
+from etcdpy.net.http2.stream_states import State, Verdict, verdict_on
+from etcdpy.proto.wire.integers import read_u32
+
+_OPEN: Final = State.OPEN
+_HALF_CLOSED_REMOTE: Final = State.HALF_CLOSED_REMOTE
+_SHUTDOWN_PING: Final = b"\0drain\0\0"
+_KEEPALIVE_PING: Final = b"\0alive\0\0"
+_SKIPPED_RANGES_MAX: Final = 64
+"""Maximum ranges of skipped stream IDs to track. Untracked skipped IDs get a less precise error code."""
+
+FRAMES_UNLIMITED: Final = 1 << 31
+
+_FrameMethod = Callable[[int, int, bytes, int, int], None]
+
+
+def _ignore(*arguments: object) -> None:
+    """Do nothing. This replaces the frame handlers and callbacks once the connection is closed."""
+
+
+class Engine(ReceiveWindows):
+    """The server side of one HTTP/2 connection. `now` arguments are monotonic time in seconds.
+
+    Args:
+        memory: the counter for queued data, shared with other connections.
+    """
+
+    def __init__(
+        self, handler: Handler, limits: Limits | None = None, *, now: float, memory: QueueMemory | None = None
+    ) -> None:
+        limits = Limits() if limits is None else limits
+        super().__init__(limits, handler.on_writable, QueueMemory() if memory is None else memory)
+        self._deliver_reset: Callable[[int, int], None] = handler.on_reset
+        self._deliver_trailers: Callable[[int, tuple[tuple[str, str], ...]], None] = handler.on_trailers
+        self._deliver_headers: Callable[[int, RequestHeaders, bool], None] = handler.on_headers
+        self._deliver_data: Callable[[int, bytes, bool], None] = handler.on_data
+        self._deliver_request: Callable[[int, RequestHeaders, bytes], None] = handler.on_request
+        self._now = self.received_at = self._started_at = now
+        self.closed = False
+        """The connection has ended: write what `data_to_send` still returns, then close the transport."""
+        self.fault: ConnectionFault | None = None
+        """The error that ended the connection, or None if it is open or was ended by `close`."""
+        self.is_stalled = False
+        """Whether the connection was closed because the peer stopped reading."""
+        self.has_more = False
+        """`receive_data` stopped at one of its limits. Call it again, with b"" if no data has arrived."""
+        self.is_draining = False
+        """Whether a graceful shutdown has sent its second GOAWAY, so that new streams are refused."""
+        self._unparsed = b""
+        self._next_frame_start = 0
+        """Offset of the next frame in the input. A frame handler may advance it to consume more frames."""
+        self._preface_left = frames.PREFACE
+        self._build_tables()
+        # Requests.
+        self._decoder = Decoder(
+            table_bytes=limits.header_table_bytes,
+            list_bytes_max=limits.header_list_bytes_max,
+            fields_max=limits.header_fields_max,
+        )
+        self._cache = RequestCache(self._decoder, limits.header_list_bytes_max, limits.header_fields_max)
+        self._cached_requests = self._cache.exact
+        self._last_stream_id = 0
+        self._skipped_ids: list[range] = []
+        self._streams_max = limits.streams_max
+        # The header block that is being received.
+        self._block_fragments: list[bytes] = []
+        self._block_bytes = 0
+        self._block_stream_id = 0
+        self._block_flags = 0
+        self._block_deadline = inf
+        # Flood protection and timeouts.
+        self._peer_resets = TokenBucket(limits.peer_resets_burst, limits.peer_resets_per_second, now)
+        self._our_resets = TokenBucket(limits.our_resets_burst, limits.our_resets_per_second, now)
+        self._settings = TokenBucket(limits.settings_burst, limits.settings_per_second, now)
+        self._empty_frames = TokenBucket(limits.empty_frames_burst, limits.empty_frames_per_second, now)
+        self._ping_policy = PingPolicy(limits, now)
+        self._keepalive = Keepalive(limits)
+        self._settings_deadline = now + limits.settings_ack_seconds
+        self._shutdown_deadline = inf
+        self._stalls = StallCheck(limits, now)
+        self._granted_bytes = self._send_window
+        """Total connection-level send window that the peer has granted so far, in bytes."""
+        self._send_preface()
+
+    def _build_tables(self) -> None:
+        """Build the dispatch tables, indexed by frame type, for each phase of the connection."""
+        self._usual_table: tuple[_FrameMethod, ...] = (
+            self._on_data,
+            self._on_headers,
+            self._on_priority,
+            self._on_rst_stream,
+            self._on_settings,
+            self._on_push_promise,
+            self._on_ping,
+            self._on_goaway,
+            self._on_window_update,
+            self._on_stray_continuation,
+            self._on_unknown,
+        )
+        preface: list[_FrameMethod] = [self._on_missing_settings] * len(self._usual_table)
+        preface[frames.SETTINGS] = self._on_first_settings
+        block: list[_FrameMethod] = [self._on_interrupted_block] * len(self._usual_table)
+        block[frames.CONTINUATION] = self._on_continuation
+        self._block_table: tuple[_FrameMethod, ...] = tuple(block)
+        self._table: tuple[_FrameMethod, ...] = tuple(preface)
+
+    def _send_preface(self) -> None:
+        """Send the server's SETTINGS and enlarge the connection's receive window."""
+        limits = self._limits
+        values = {
+            frames.SETTING_MAX_CONCURRENT_STREAMS: limits.streams_max,
+            frames.SETTING_INITIAL_WINDOW_SIZE: self.first_window,
+            frames.SETTING_MAX_FRAME_SIZE: limits.frame_bytes_max,
+            frames.SETTING_MAX_HEADER_LIST_SIZE: limits.header_list_bytes_max,
+        }
+        if limits.header_table_bytes != 4096:
+            values[frames.SETTING_HEADER_TABLE_SIZE] = limits.header_table_bytes
+        self._write_control(frames.encode_settings(values))
+        extra = limits.connection_window_bytes - frames.WINDOW_DEFAULT
+        if extra:
+            self._write_control(frames.encode_window_update(0, extra))
+
+    # Public interface, used by the application and by the owner of the transport.
+
+    @property
+    def open_streams(self) -> int:
+        """Number of requests without a complete response."""
+        return len(self._streams)
+
+    @property
+    def drained(self) -> bool:
+        """Whether a graceful shutdown is complete, so that the transport can be closed."""
+        return self.is_draining and not self._streams and not self._output
+
+    def shutdown(self, now: float) -> None:
+        """Start a graceful shutdown (RFC 9113 section 6.8): finish running requests and refuse new ones.
+
+        `drained` becomes true when the shutdown is complete.
+        """
+        if self.closed or self.is_draining or self._shutdown_deadline != inf:
+            return
+        self._write_control(frames.encode_goaway(STREAM_ID_MAX, ErrorCode.NO_ERROR))
+        self._write_control(frames.encode_ping(_SHUTDOWN_PING, ack=False))
+        self._shutdown_deadline = now + self._limits.shutdown_seconds
+
+    def close(self, code: ErrorCode = ErrorCode.NO_ERROR, reason: str = "") -> None:
+        """Send GOAWAY and end the connection immediately."""
+        if not self.closed:
+            self._end_connection(code, reason)
+
+    def connection_lost(self) -> None:
+        """End all streams after the transport was closed; `on_reset` is called for each."""
+        self.close(ErrorCode.CANCEL, "connection lost")
+        self._output.clear()
+        # Break the reference cycles through the frame methods and the handler.
+        self._table = self._usual_table = self._block_table = ()
+        self._deliver_headers = self._deliver_data = self._deliver_request = _ignore
+        self._deliver_reset = self._deliver_trailers = self._on_writable = _ignore
+
+    def receive_data(
+        self,
+        data: bytes,
+        now: float,
+        frames_max: int = FRAMES_UNLIMITED,
+        response_bytes_max: int = BYTES_UNLIMITED,
+    ) -> None:
+        """Process a chunk of any size from the transport. Call `data_to_send` afterwards.
+
+        Parsing stops after `frames_max` frames, or once their responses have queued more than
+        `response_bytes_max` bytes. The remaining input is then buffered and `has_more` is set. A request
+        handled on the fast path counts as one frame.
+        """
+        self.has_more = False
+        if self.closed:
+            return
+        self._now = self.received_at = now
+        if self._unparsed:
+            data = self._unparsed + data
+            self._unparsed = b""
+        try:
+            if self._preface_left:
+                data = self._take_preface(data)
+            end = self._parse(data, frames_max, self.queued_bytes + response_bytes_max)
+            self._unparsed = data[end:]
+            if self._control_bytes > self._limits.control_bytes_max and self._is_paused:
+                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many unread control frames")
+        except ConnectionFault as fault:
+            self._fail(fault)
+
+    def tick(self, now: float, unread_seconds: float = inf) -> int:
+        """Enforce timeouts. Call this about once per second, followed by `data_to_send`.
+
+        Args:
+            unread_seconds: how long any queued data may stay unread. Passed only under memory pressure.
+
+        Returns:
+            The number of streams that were reset because the peer was not reading them.
+        """
+        if self.closed:
+            return 0
+        self._now = now
+        try:
+            self._check_deadlines(now)
+            self._check_progress(now, unread_seconds)
+        except ConnectionFault as fault:
+            self._fail(fault)
+        if unread_seconds == inf or not self.queued_bytes:
+            return 0
+        unread = self._stalls.unread_streams(self._streams, now, unread_seconds)
+        for stream_id in unread:
+            self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM))
+            self._drop_stream(stream_id, State.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
+        return len(unread)
+
+    # Timeouts.
+
+    def _check_deadlines(self, now: float) -> None:
+        limits = self._limits
+        if self._table is not self._usual_table:
+            if now >= self._block_deadline:
+                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block was not finished in time")
+            if self._block_deadline == inf and now >= self._started_at + limits.preface_seconds:
+                raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "preface was not received in time")
+        if now >= self._settings_deadline:
+            raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "our SETTINGS were not acknowledged in time")
+        if now >= self._shutdown_deadline:
+            self._start_draining()
+        if self._keepalive.has_timed_out(now, self.received_at):
+            raise ConnectionFault(ErrorCode.NO_ERROR, "keepalive PING was not answered in time")
+        if self._keepalive.should_ping(now, self.received_at):
+            self._write_control(frames.encode_ping(_KEEPALIVE_PING, ack=False))
+
+    def _check_progress(self, now: float, unread_seconds: float) -> None:
+        """End the connection of a peer that keeps all its windows closed or does not read its socket."""
+        queued, dequeued = self.queued_bytes, self._dequeued_bytes
+        direct = self._granted_bytes - self._send_window - dequeued
+        if self._stalls.is_stalled(now, queued, dequeued, direct, unread_seconds) and not self._has_reader():
+            self.is_stalled = True
+            read = self._stalls.progress(dequeued)
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"{queued} bytes are queued, {read} were read")
+
+    def _start_draining(self) -> None:
+        """Send the second GOAWAY and refuse new streams from now on."""
+        self._shutdown_deadline = inf
+        self.is_draining = True
+        self._streams_max = 0
+        self._write_control(frames.encode_goaway(self._last_stream_id, ErrorCode.NO_ERROR))
+
+    # Errors and the end of the connection.
+
+    def _fail(self, fault: ConnectionFault) -> None:
+        if not self.closed:
+            # Store a copy, because the original's traceback would form a reference cycle.
+            self.fault = ConnectionFault(fault.code, fault.reason)
+            self._end_connection(fault.code, fault.reason)
+
+    def _end_connection(self, code: ErrorCode, reason: str) -> None:
+        self.closed = True
+        self._unparsed = b""
+        self._table = (_ignore,) * len(self._usual_table)
+        self._write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
+        self.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full
+        stream_ids = list(self._streams)
+        for stream in self._streams.values():
+            self._drop_queue(stream)
+        self._streams.clear()
+        self._ready.clear()
+        for stream_id in stream_ids:
+            self._deliver_reset(stream_id, code)
+
+    def _fail_stream(self, stream_id: int, code: ErrorCode, reason: str) -> None:
+        """Reset a stream after a protocol error by the peer. Too many such errors close the connection.
+
+        A flood of stream errors is an attack (MadeYouReset): the server may keep working on each request,
+        while the stream no longer counts against the peer's concurrency limit.
+        """
+        if not self._our_resets.take(self._now):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"too many stream errors, last: {reason}")
+        self._write_control(frames.encode_rst_stream(stream_id, code))
+        self._drop_stream(stream_id, State.RESET_BY_US, code)
+
+    def _drop_stream(self, stream_id: int, state: State, code: int) -> None:
+        self._resets.add(stream_id, state)
+        stream = self._streams.pop(stream_id, None)
+        if stream is not None:
+            self._drop_queue(stream)
+            self._deliver_reset(stream_id, code)
+
+    def _count_empty_frame(self) -> None:
+        if not self._empty_frames.take(self._now):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without effect")
+
+    # Parsing.
+
+    def _take_preface(self, data: bytes) -> bytes:
+        """Compare the data with the expected preface (section 3.4) and return what follows it."""
+        expected = self._preface_left
+        count = min(len(data), len(expected))
+        if data[:count] != expected[:count]:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "not the HTTP/2 preface")
+        self._preface_left = expected[count:]
+        return data[count:]
+
+    def _parse(self, data: bytes, frames_max: int, queued_bytes_max: int) -> int:
+        """Process the complete frames in `data` and return the offset of the first unprocessed byte."""
+        frame_bytes_max = self._limits.frame_bytes_max
+        size = len(data)
+        position = 0
+        for _ in range(frames_max):
+            if size - position < 9:
+                break
+            length_and_type = read_u32(data, position)
+            length, frame_type = length_and_type >> 8, length_and_type & 0xFF
+            if length > frame_bytes_max:
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, f"frame of {length} bytes")
+            start = position + 9
+            end = start + length
+            if end > size:
+                break
+            flags, stream_id = data[position + 4], read_u32(data, position + 5) & STREAM_ID_MAX
+            self._next_frame_start = end
+            if frame_type == HEADERS and self._table is self._usual_table:
+                self._on_headers(flags, stream_id, data, start, end)  # direct call: faster when compiled
+            else:
+                self._table[min(frame_type, 10)](flags, stream_id, data, start, end)
+            position = self._next_frame_start
+            if self.queued_bytes > queued_bytes_max:
+                self.has_more = not self.closed
+                break
+        else:
+            self.has_more = not self.closed
+        return position
+
+    def _on_missing_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> NoReturn:
+        raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "the preface must end with SETTINGS")
+
+    def _on_first_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        if flags & frames.FLAG_ACK:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "the preface must end with SETTINGS")
+        self._table = self._usual_table
+        self._on_settings(flags, stream_id, data, start, end)
+
+    def _closed_state(self, stream_id: int) -> State:
+        """Return the state of a stream that is not in `_streams`."""
+        if stream_id > self._last_stream_id or not stream_id & 1:
+            return State.IDLE
+        return self._resets.state_of(stream_id)
+
+    def _accepts(self, frame_type: int, stream_id: int, stream: Stream | None) -> bool:
+        """Return whether the stream's state allows this frame type.
+
+        If not, ignore the frame, reset the stream or fail the connection, as `verdict_on` specifies.
+        """
+        if stream_id == 0:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"frame type {frame_type} on stream 0")
+        verdict = verdict_on(frame_type, self._closed_state(stream_id) if stream is None else stream.state)
+        if verdict is Verdict.ACCEPT:
+            return True
+        if verdict is Verdict.STREAM_ERROR_CLOSED:
+            self._fail_stream(stream_id, ErrorCode.STREAM_CLOSED, f"frame type {frame_type} after END_STREAM")
+        elif verdict is Verdict.CONNECTION_ERROR_CLOSED:
+            raise ConnectionFault(
+                ErrorCode.STREAM_CLOSED, f"frame type {frame_type} on closed stream {stream_id}"
+            )
+        elif verdict is Verdict.CONNECTION_ERROR_PROTOCOL:
+            raise ConnectionFault(
+                ErrorCode.PROTOCOL_ERROR, f"frame type {frame_type} on idle stream {stream_id}"
+            )
+        return False
+
+    def _strip(self, flags: int, data: bytes, start: int, end: int) -> tuple[int, int]:
+        """Return the bounds of the payload without padding and priority fields (sections 6.1 and 6.2)."""
+        padding = 0
+        if flags & frames.FLAG_PADDED:
+            if start == end:
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "frame too short for the padding length")
+            padding = data[start]
+            start += 1
+        if flags & frames.FLAG_PRIORITY:
+            start += 5
+            if start > end:
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "frame too short for the priority fields")
+        if padding > end - start:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "more padding than payload")
+        return start, end - padding
+
+    # DATA (section 6.1) and the receive windows (section 6.9).
+
+    def _on_data(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        length = end - start
+        self._received_bytes += length
+        if self._received_bytes >= self._connection_window_step:
+            self._return_connection_window()
+        if flags & frames.FLAG_PADDED:
+            start, end = self._strip(flags & frames.FLAG_PADDED, data, start, end)
+        stream = self._streams.get(stream_id)
+        if stream is None or stream.state:  # not OPEN
+            self._accepts(DATA, stream_id, stream)
+            return
+        ended = flags & 1
+        stream.received_bytes += length
+        if stream.received_bytes >= self._stream_window_step and not self._check_stream_window(
+            stream_id, stream, ended
+        ):
+            return
+        if stream.content_bytes_left is not None and not self._count_content(
+            stream_id, stream, end - start, ended
+        ):
+            return
+        if ended:
+            stream.state = _HALF_CLOSED_REMOTE
+            self._deliver_data(stream_id, data[start:end], True)
+        elif start == end:
+            self._count_empty_frame()
+        else:
+            self._deliver_data(stream_id, data[start:end], False)
+
+    def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
+        """Check the stream's receive window and replenish it if needed. Return False if it is exceeded."""
+        if stream.received_bytes > self._stream_window:
+            self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
+            return False
+        if not stream.is_paused and not ended:
+            self._return_stream_window(stream_id, stream)
+        return True
+
+    def _count_content(self, stream_id: int, stream: Stream, length: int, ended: int) -> bool:
+        """Count received body bytes against `content-length` (section 8.1.1).
+
+        On a mismatch, reset the stream and return False.
+        """
+        assert stream.content_bytes_left is not None, stream_id
+        stream.content_bytes_left -= length
+        if stream.content_bytes_left < 0 or (ended and stream.content_bytes_left):
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length does not match the body")
+            return False
+        return True
+
+    # HEADERS and CONTINUATION (sections 4.3, 6.2, 6.10).
+
+    def _on_headers(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        if flags & (frames.FLAG_PADDED | frames.FLAG_PRIORITY):
+            start, end = self._strip(flags, data, start, end)
+        if flags & frames.FLAG_END_HEADERS:
+            if flags & 1 or not self._take_whole_request(stream_id, data, start, end):
+                self._take_block(stream_id, flags & 1, data[start:end])
+            return
+        self._block_stream_id = stream_id
+        self._block_flags = flags
+        self._block_fragments = [data[start:end]]
+        self._block_bytes = end - start
+        self._block_deadline = self._now + self._limits.header_block_seconds
+        self._table = self._block_table
+
+    def _on_continuation(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        if stream_id != self._block_stream_id:
+            self._on_interrupted_block(flags, stream_id, data, start, end)
+        self._block_fragments.append(data[start:end])
+        self._block_bytes += end - start
+        limits = self._limits
+        if (
+            self._block_bytes > limits.header_block_bytes_max
+            or len(self._block_fragments) > limits.continuation_frames_max + 1
+        ):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")
+        if flags & frames.FLAG_END_HEADERS:
+            block = b"".join(self._block_fragments)
+            self._block_fragments = []
+            self._block_deadline = inf
+            self._table = self._usual_table
+            self._take_block(stream_id, self._block_flags & 1, block)
+
+    def _on_interrupted_block(
+        self, flags: int, stream_id: int, data: bytes, start: int, end: int
+    ) -> NoReturn:
+        raise ConnectionFault(
+            ErrorCode.PROTOCOL_ERROR,
+            f"only CONTINUATION for stream {self._block_stream_id} may follow its HEADERS",
+        )
+
+    def _on_stray_continuation(
+        self, flags: int, stream_id: int, data: bytes, start: int, end: int
+    ) -> NoReturn:
+        raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "CONTINUATION without HEADERS")
+
+    def _take_whole_request(self, stream_id: int, data: bytes, start: int, end: int) -> bool:
+        """Handle a typical request on the fast path: a cached header block and a body in one DATA frame.
+
+        The effect is the same as passing the frames to `_take_block`, `_on_window_update` and `_on_data` one
+        by one. For any other request, return False without changing any state.
+        """
+        position = self._next_frame_start
+        size = len(data)
+        if (
+            size - position < 9
+            or stream_id - self._last_stream_id != 2
+            or len(self._streams) >= self._streams_max
+        ):
+            return False
+        length_and_type = read_u32(data, position)
+        window = self._peer_window_initial
+        if length_and_type == 4 << 8 | WINDOW_UPDATE and size - position >= 13 + 9:
+            # Clients based on gRPC's C core enlarge the stream's window before they send the body.
+            increment = read_u32(data, position + 9)
+            window += increment
+            if read_u32(data, position + 5) != stream_id or not increment or window > WINDOW_MAX:
+                return False
+            position += 13
+            length_and_type = read_u32(data, position)
+        length = length_and_type >> 8
+        body_start = position + 9
+        body_end = body_start + length
+        limits = self._limits
+        if (
+            length_and_type & 0xFF != DATA
+            or data[position + 4] != frames.FLAG_END_STREAM
+            or read_u32(data, position + 5) != stream_id
+            or body_end > size
+            or length >> 16
+            or length > limits.frame_bytes_max
+            or self._received_bytes + length > limits.connection_window_bytes
+        ):
+            return False
+        block = data[start:end]
+        headers = self._cached_requests.get(block) or self._cache.find_similar(block)
+        if headers is None:
+            return False
+        self._last_stream_id = stream_id
+        if headers.content_length is not None:
+            self._open_stream(stream_id, 0, headers)
+            return True
+        self._next_frame_start = body_end
+        self._received_bytes += length
+        if self._received_bytes >= self._connection_window_step:
+            self._return_connection_window()
+        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None, self._now)
+        self._deliver_request(stream_id, headers, data[body_start:body_end])
+        return True
+
+    def _take_block(self, stream_id: int, ended: int, block: bytes) -> None:
+        """Handle a complete header block.
+
+        The block is decoded even for a refused stream, to keep the HPACK table in sync with the peer's.
+        """
+        if stream_id <= self._last_stream_id or not stream_id & 1:
+            self._take_trailers(stream_id, ended, self._decoder.decode(block))
+            return
+        if stream_id - self._last_stream_id > 2 and len(self._skipped_ids) < _SKIPPED_RANGES_MAX:
+            # Skipped stream IDs can never be used later (RFC 9113 section 5.1.1).
+            self._skipped_ids.append(range(self._last_stream_id + 1, stream_id))
+        self._last_stream_id = stream_id
+        headers = self._cached_requests.get(block) or self._cache.find_similar(block)
+        if headers is None:
+            headers = self._decode_request(stream_id, block)
+            if headers is None:
+                return
+        self._open_stream(stream_id, ended, headers)
+
+    def _open_stream(self, stream_id: int, ended: int, headers: RequestHeaders) -> None:
+        content_bytes = headers.content_length
+        if len(self._streams) >= self._streams_max:
+            self._refuse(stream_id)
+        elif ended and content_bytes:
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length without content")
+        else:
+            state = _HALF_CLOSED_REMOTE if ended else _OPEN
+            self._streams[stream_id] = Stream(state, self._peer_window_initial, content_bytes, self._now)
+            self._deliver_headers(stream_id, headers, bool(ended))
+
+    def _decode_request(self, stream_id: int, block: bytes) -> RequestHeaders | None:
+        """Decode a block that is not in the cache. Reset the stream and return None if it is malformed."""
+        fields = self._decoder.decode(block)
+        if fields is None:
+            self._fail_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "header list too large")
+            return None
+        try:
+            headers = build_request(fields)
+        except StreamFault as fault:
+            self._fail_stream(stream_id, fault.code, fault.reason)
+            return None
+        self._cache.add(block, fields, headers)
+        return headers
+
+    def _take_trailers(self, stream_id: int, ended: int, fields: list[Field] | None) -> None:
+        """Handle HEADERS for a stream id that was used or skipped before: trailers, or an error."""
+        if not stream_id & 1 or any(stream_id in skipped for skipped in self._skipped_ids):
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"stream {stream_id} cannot be opened")
+        stream = self._streams.get(stream_id)
+        if not self._accepts(HEADERS, stream_id, stream):
+            return
+        assert stream is not None, stream_id
+        if fields is None:
+            self._fail_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "trailers too large")
+            return
+        try:
+            trailers = build_trailers(fields)
+        except StreamFault as fault:
+            self._fail_stream(stream_id, fault.code, fault.reason)
+            return
+        if not ended:
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers must end the stream")
+        elif stream.content_bytes_left is None or self._count_content(stream_id, stream, 0, 1):
+            stream.state = _HALF_CLOSED_REMOTE
+            self._deliver_trailers(stream_id, trailers)
+
+    def _refuse(self, stream_id: int) -> None:
+        """Refuse a new stream. The peer may retry the request elsewhere (section 8.7)."""
+        if self.is_draining:
+            # No RST_STREAM is needed: the peer has received our GOAWAY.
+            self._resets.add(stream_id, State.RESET_BY_US)
+            self._count_empty_frame()
+        else:
+            self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many concurrent streams")
+
+    # Handlers for the remaining frame types.
+
+    def _on_priority(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Validate and rate-limit a PRIORITY frame, but ignore its content, as RFC 9113 recommends."""
+        if stream_id == 0:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
+        self._count_empty_frame()
+        if end - start != 5:
+            if stream_id not in self._streams:
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
+            self._fail_stream(stream_id, ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
+
+    def _on_rst_stream(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Handle RST_STREAM (section 6.4)."""
+        if end - start != 4:
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "RST_STREAM has an invalid size")
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            self._accepts(RST_STREAM, stream_id, None)
+            return
+        if stream.is_reset_wasteful(self._now) and not self._peer_resets.take(self._now):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
+        self._drop_stream(stream_id, State.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
+
+    def _on_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Handle SETTINGS and its acknowledgement (section 6.5)."""
+        if stream_id:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "SETTINGS on a stream")
+        if flags & frames.FLAG_ACK:
+            if start != end:
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgement with a payload")
+            if self._settings_deadline != inf:
+                self._settings_deadline = inf
+                self._decoder.settings_acknowledged()
+            else:
+                self._count_empty_frame()
+            return
+        if (end - start) % 6:
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid size")
+        if not self._settings.take(self._now):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many SETTINGS")
+        window = self._peer_window_initial
+        for name, value in frames.SETTING.iter_unpack(data[start:end]):
+            if name == frames.SETTING_INITIAL_WINDOW_SIZE:
+                if value > WINDOW_MAX:
+                    raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"initial window of {value}")
+                window = value
+            else:
+                self._apply_setting(name, value)
+        if window != self._peer_window_initial:
+            self._shift_windows(window - self._peer_window_initial)
+            self._peer_window_initial = window
+        self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
+        self._write_control(frames.SETTINGS_ACK)
+
+    def _apply_setting(self, name: int, value: int) -> None:
+        """Apply a setting of section 6.5.2; unknown settings are ignored."""
+        if name == frames.SETTING_HEADER_TABLE_SIZE:
+            self._encoder.limit_table(value)
+        elif name == frames.SETTING_MAX_FRAME_SIZE:
+            if not frames.FRAME_BYTES_DEFAULT <= value <= frames.FRAME_BYTES_LARGEST:
+                raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"maximum frame size of {value}")
+            # Cap the frame size: frames cannot be interleaved, so a huge one would block other streams.
+            self._peer_frame_bytes_max = min(
+                value, max(self._limits.write_bytes // 4, frames.FRAME_BYTES_DEFAULT)
+            )
+        elif name == frames.SETTING_ENABLE_PUSH and value > 1:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"ENABLE_PUSH of {value}")
+
+    def _shift_windows(self, difference: int) -> None:
+        """Apply a new initial window to every open stream (section 6.9.2). Windows may become negative."""
+        for stream_id, stream in self._streams.items():
+            stream.send_window += difference
+            if stream.send_window > WINDOW_MAX:
+                raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"window of stream {stream_id} overflows")
+            self._mark_ready(stream_id, stream)
+
+    def _on_push_promise(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> NoReturn:
+        raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "clients cannot push")
+
+    def _on_ping(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Handle PING (section 6.7). A PING is acknowledged even if it exceeds the rate limit."""
+        if stream_id:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PING on a stream")
+        if end - start != 8:
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PING has an invalid size")
+        payload = data[start:end]
+        if flags & frames.FLAG_ACK:
+            if payload == _SHUTDOWN_PING and self._shutdown_deadline != inf:
+                self._start_draining()
+            elif payload != _KEEPALIVE_PING:
+                self._count_empty_frame()
+            return
+        self._write_control(frames.encode_ping(payload, ack=True))
+        has_sent, self._has_sent_since_ping = self._has_sent_since_ping, False
+        if not self._ping_policy.allows(self._now, has_sent=has_sent, has_streams=bool(self._streams)):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")
+
+    def _on_goaway(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Validate a GOAWAY (section 6.8). It has no effect, because a server never opens streams."""
+        if stream_id:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
+        if end - start < 8:
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY has an invalid size")
+        self._count_empty_frame()
+
+    def _on_window_update(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Handle WINDOW_UPDATE by enlarging a send window (section 6.9)."""
+        if end - start != 4:
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE has an invalid size")
+        increment = int.from_bytes(data[start:end], "big") & WINDOW_MAX
+        if stream_id == 0:
+            self._send_window += increment
+            self._granted_bytes += increment
+            if not increment:
+                raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
+            if self._send_window > WINDOW_MAX:
+                raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
+            return
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            self._accepts(WINDOW_UPDATE, stream_id, None)
+            return
+        stream.send_window += increment
+        if not increment:
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
+        elif stream.send_window > WINDOW_MAX:
+            self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
+        elif stream.queued_bytes:
+            self._mark_ready(stream_id, stream)
+
+    def _on_unknown(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
+        """Ignore a frame of unknown type (section 4.1), but count it against the flood limit."""
+        self._count_empty_frame()

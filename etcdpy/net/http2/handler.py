@@ -1,0 +1,30 @@
+"""The callbacks of the HTTP/2 engine."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from etcdpy.net.http2.headers import RequestHeaders
+
+
+class Handler(Protocol):
+    """Callbacks for HTTP/2 events. They may call the engine's sending methods, but must not raise."""
+
+    def on_headers(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
+        """Called when a request starts. If `end_stream` is true, the request has no body."""
+
+    def on_request(self, stream_id: int, headers: RequestHeaders, data: bytes) -> None:
+        """Called instead of `on_headers` and `on_data` when a request arrives with its whole body."""
+
+    def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
+        """Called with the next chunk of the request body. The last chunk may be empty."""
+
+    def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
+        """Called when a request ends with trailers."""
+
+    def on_reset(self, stream_id: int, code: int) -> None:
+        """Called when a stream ends early because of a reset, a protocol error or a closed connection."""
+
+    def on_writable(self, stream_id: int) -> None:
+        """Called when a stream's send queue has drained back down to `Limits.writable_bytes`."""

@@ -1,0 +1,67 @@
+"""gRPC's PING rules: rate limits on the peer's pings, and keepalive pings to detect dead peers.
+
+A client that pings too often collects strikes and then receives GOAWAY with "too_many_pings". Clients also
+ping once per round trip to estimate bandwidth while data flows, which is thousands of times per second on a
+fast network. A PING is therefore always allowed, and clears the strikes, if we sent HEADERS or DATA since the
+previous PING. Such PINGs can never outnumber our responses.
+"""
+
+from etcdpy.net.http2.limits import Limits, TokenBucket
+
+
+class PingPolicy:
+    """Limits how often the peer may send PING."""
+
+    __slots__ = ("_bucket", "_idle_seconds", "_interval_seconds", "_last_at", "_strikes", "_strikes_max")
+
+    def __init__(self, limits: Limits, now: float) -> None:
+        self._bucket = TokenBucket(limits.ping_burst, limits.ping_per_second, now)
+        self._interval_seconds = limits.ping_interval_seconds
+        self._idle_seconds = limits.ping_interval_idle_seconds
+        self._strikes_max = limits.ping_strikes_max
+        self._strikes = 0
+        self._last_at = -float("inf")
+
+    def allows(self, now: float, *, has_sent: bool, has_streams: bool) -> bool:
+        """Count one PING and return whether it is within the limits.
+
+        `has_sent`: HEADERS or DATA were sent since the last PING. `has_streams`: requests are running.
+        """
+        elapsed = now - self._last_at
+        self._last_at = now
+        if has_sent:
+            self._strikes = 0
+            return True
+        if not self._bucket.take(now):
+            return False
+        if elapsed < (self._interval_seconds if has_streams else self._idle_seconds):
+            self._strikes += 1
+        return self._strikes <= self._strikes_max
+
+
+class Keepalive:
+    """Decides when to ping a silent peer and when to regard it as dead."""
+
+    __slots__ = ("_interval_seconds", "_pinged_at", "_timeout_seconds")
+
+    def __init__(self, limits: Limits) -> None:
+        self._interval_seconds = limits.keepalive_seconds
+        self._timeout_seconds = limits.keepalive_timeout_seconds
+        self._pinged_at: float | None = None
+
+    def should_ping(self, now: float, received_at: float) -> bool:
+        """Return whether to send a keepalive PING now. If True, the caller must send it."""
+        if self._pinged_at is not None and received_at >= self._pinged_at:
+            self._pinged_at = None
+        if self._pinged_at is not None or not self._interval_seconds:
+            return False
+        if now < received_at + self._interval_seconds:
+            return False
+        self._pinged_at = now
+        return True
+
+    def has_timed_out(self, now: float, received_at: float) -> bool:
+        """Return whether the peer has stayed silent past the timeout after a keepalive PING."""
+        if self._pinged_at is None or received_at >= self._pinged_at:
+            return False
+        return now >= self._pinged_at + self._timeout_seconds

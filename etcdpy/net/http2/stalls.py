@@ -1,0 +1,54 @@
+"""Detects a peer that has stopped reading, either on the whole connection or on individual streams."""
+
+from math import inf
+
+from etcdpy.net.http2.limits import Limits
+from etcdpy.net.http2.sender import Stream
+
+
+class StallCheck:
+    """Tracks when the peer of one connection last read something."""
+
+    __slots__ = ("_dequeued_mark", "_direct_bytes", "_limits", "_read_at")
+
+    def __init__(self, limits: Limits, now: float) -> None:
+        self._limits = limits
+        self._read_at = now
+        self._dequeued_mark = 0
+        self._direct_bytes = 0
+
+    def is_stalled(self, now: float, queued: int, dequeued: int, direct: int, unread_seconds: float) -> bool:
+        """Return whether the peer has a large backlog and has read almost nothing for too long.
+
+        Args:
+            queued: the bytes currently queued.
+            dequeued: the total bytes taken from the queues so far.
+            direct: the total bytes sent without queueing. Any increase counts as progress.
+            unread_seconds: if finite, a shorter timeout that applies to a backlog of any size.
+        """
+        limits, direct_before, self._direct_bytes = self._limits, self._direct_bytes, direct
+        if (
+            queued < (limits.stall_bytes_min if unread_seconds == inf else 1)
+            or self.progress(dequeued) >= limits.stall_progress_bytes
+            or direct > direct_before
+        ):
+            self._read_at, self._dequeued_mark = now, dequeued
+            return False
+        return now >= self._read_at + min(limits.stall_seconds, unread_seconds)
+
+    def progress(self, dequeued: int) -> int:
+        """Return the bytes that the peer has read since the stall timer was last reset."""
+        return dequeued - self._dequeued_mark
+
+    def unread_streams(self, streams: dict[int, Stream], now: float, seconds: float) -> list[int]:
+        """Return the streams whose data has been blocked by their own send window for `seconds`."""
+        unread: list[int] = []
+        for stream_id, stream in streams.items():
+            is_blocked = stream.queued_bytes > 0 and stream.send_window <= 0
+            if not is_blocked or stream.read_bytes >= self._limits.stall_progress_bytes:
+                stream.unread_since = inf
+            if is_blocked and stream.unread_since == inf:
+                stream.unread_since, stream.read_bytes = now, 0
+            elif now >= stream.unread_since + seconds:
+                unread.append(stream_id)
+        return unread

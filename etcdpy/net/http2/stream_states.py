@@ -1,0 +1,82 @@
+"""Stream states (RFC 9113 section 5.1) as a table: which frame may arrive in which state.
+
+The engine keeps a `Stream` only while a stream is OPEN or HALF_CLOSED_REMOTE, and checks these two states
+itself on the fast path. All other cases are looked up here. Half-closed (local) does not occur: a response
+that is complete before its request resets the stream with NO_ERROR (section 8.1), as gRPC servers do. The
+reserved states do not occur either, because the engine never pushes and clients cannot.
+"""
+
+from enum import IntEnum
+from typing import Final
+
+from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, WINDOW_UPDATE
+
+
+class State(IntEnum):
+    """The state of a stream.
+
+    The RFC's `closed` state is split into the last three values, because each treats late frames differently.
+    """
+
+    OPEN = 0
+    HALF_CLOSED_REMOTE = 1
+    IDLE = 2
+    CLOSED = 3
+    RESET_BY_PEER = 4
+    RESET_BY_US = 5
+
+
+class Verdict(IntEnum):
+    """How to treat a frame."""
+
+    ACCEPT = 0
+    IGNORE = 1
+    STREAM_ERROR_CLOSED = 2
+    CONNECTION_ERROR_CLOSED = 3
+    CONNECTION_ERROR_PROTOCOL = 4
+
+
+_ACCEPT: Final = Verdict.ACCEPT
+_IGNORE: Final = Verdict.IGNORE
+_STREAM_CLOSED: Final = Verdict.STREAM_ERROR_CLOSED
+_CONNECTION_CLOSED: Final = Verdict.CONNECTION_ERROR_CLOSED
+_PROTOCOL: Final = Verdict.CONNECTION_ERROR_PROTOCOL
+
+# Columns in the order of State: OPEN, HALF_CLOSED_REMOTE, IDLE, CLOSED, RESET_BY_PEER, RESET_BY_US.
+_VERDICTS: Final[dict[int, tuple[Verdict, ...]]] = {
+    DATA: (_ACCEPT, _STREAM_CLOSED, _PROTOCOL, _CONNECTION_CLOSED, _STREAM_CLOSED, _IGNORE),
+    HEADERS: (_ACCEPT, _STREAM_CLOSED, _ACCEPT, _CONNECTION_CLOSED, _STREAM_CLOSED, _IGNORE),
+    RST_STREAM: (_ACCEPT, _ACCEPT, _PROTOCOL, _IGNORE, _IGNORE, _IGNORE),
+    WINDOW_UPDATE: (_ACCEPT, _ACCEPT, _PROTOCOL, _IGNORE, _IGNORE, _IGNORE),
+}
+
+
+def verdict_on(frame_type: int, state: State) -> Verdict:
+    """Return how to treat a frame of this type on a stream in `state`."""
+    return _VERDICTS[frame_type][state]
+
+
+class ResetHistory:
+    """Records recently reset streams and which side reset them.
+
+    The history lets the engine tolerate frames that were in flight during a reset. It keeps two generations
+    of at most `GENERATION_SIZE` streams each; when the younger one is full, it replaces the older one.
+    Streams that are no longer recorded count as CLOSED.
+    """
+
+    GENERATION_SIZE = 2048
+
+    __slots__ = ("_older", "_younger")
+
+    def __init__(self) -> None:
+        self._younger: dict[int, State] = {}
+        self._older: dict[int, State] = {}
+
+    def add(self, stream_id: int, state: State) -> None:
+        if len(self._younger) >= self.GENERATION_SIZE:
+            self._older = self._younger
+            self._younger = {}
+        self._younger[stream_id] = state
+
+    def state_of(self, stream_id: int) -> State:
+        return self._younger.get(stream_id) or self._older.get(stream_id) or State.CLOSED

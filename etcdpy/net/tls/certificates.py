@@ -1,0 +1,106 @@
+"""Creates self-signed certificates (`--auto-tls`)."""
+
+from __future__ import annotations
+
+import datetime
+import ipaddress
+import os
+from typing import TYPE_CHECKING
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from etcdpy.foundation.fsync import sync_file, sync_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+CERT_NAME, KEY_NAME = "cert.pem", "key.pem"
+DAYS_PER_YEAR = 365
+
+
+class BadCertificate(Exception):
+    """A certificate cannot be created, read or accepted, or a revocation list is malformed."""
+
+
+def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int) -> tuple[Path, Path]:
+    """Return the paths of the certificate and the key in `directory`, creating the files if needed.
+
+    Raises:
+        BadCertificate: `validity_years` is not positive.
+        OSError: the directory is not writable.
+    """
+    cert_path, key_path = (directory / CERT_NAME).absolute(), (directory / KEY_NAME).absolute()
+    if cert_path.exists() and key_path.exists():
+        return cert_path, key_path
+    if validity_years <= 0:
+        raise BadCertificate("selfSignedCertValidity is invalid,it should be greater than 0")
+    # P-256 signs ten times faster than etcd's P-521, and signing dominates the cost of a handshake.
+    key = ec.generate_private_key(ec.SECP256R1())
+    certificate = _self_signed(key, set(hosts), validity_years)
+    directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+    _write_new(
+        key_path,
+        key.private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.TraditionalOpenSSL,
+            serialization.NoEncryption(),
+        ),
+        0o600,
+    )
+    _write_new(cert_path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+    return cert_path, key_path
+
+
+def _self_signed(key: ec.EllipticCurvePrivateKey, hosts: set[str], validity_years: int) -> x509.Certificate:
+    name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "etcd")])
+    now = datetime.datetime.now(datetime.UTC)
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        key_encipherment=True,
+        content_commitment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=False,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    builder = (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now)
+        .not_valid_after(now + datetime.timedelta(days=DAYS_PER_YEAR * validity_years))
+        .add_extension(usage, critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+    )
+    if hosts:
+        names = [_general_name(host) for host in sorted(hosts)]
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    return builder.sign(key, hashes.SHA256())
+
+
+def _general_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
+
+
+def _write_new(path: Path, data: bytes, mode: int) -> None:
+    """Create a file atomically. Its permissions are set before anything is written."""
+    temporary = path.with_name(path.name + ".tmp")
+    temporary.unlink(missing_ok=True)
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+        file.write(data)
+        file.flush()
+        sync_file(file.fileno())
+    temporary.replace(path)
+    sync_name(path)

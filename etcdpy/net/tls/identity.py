@@ -1,0 +1,206 @@
+"""Extracts names from certificates and checks revocation, for both ports and the gRPC proxy.
+
+Chains and signatures are verified in `chains`. Names are interpreted as in Go. The user name is the last
+common name. Hosts are matched only against subject alternative names: a wildcard matches exactly one label,
+and an IP address matches only an IP entry. All functions raise `BadCertificate` for a malformed certificate.
+"""
+
+from __future__ import annotations
+
+import functools
+import ipaddress
+import re
+from typing import TYPE_CHECKING
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+from etcdpy.net.tls import der
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.host_names import lower_ascii, matches_host
+from etcdpy.net.tls.watched_files import WatchedFiles
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from etcdpy.net.tls.settings import FileContent
+
+COMMON_NAME_OID = b"\x55\x04\x03"
+# Matches a complete PEM block, unless it is a revocation list with a label other than "X509 CRL".
+_PEM_BLOCK = re.compile(rb"-----BEGIN (X509 CRL|(?![^-]*CRL)[^-]+)-----[^-]*-----END \1-----")
+# Matches leftovers in a CRL file: a stray PEM marker, or DER data, which always contains an OID tag.
+_UNREAD_LIST = re.compile(rb"--(?:BEGIN|END) |\x06")
+
+# A distinguished name normalized for comparison: string types, ASCII case and repeated spaces are ignored.
+NameKey = tuple[tuple[bytes, str], ...]
+
+
+def common_name(certificate: bytes) -> str:
+    """Return the last common name of a DER certificate, an empty string if it has none."""
+    names = [value for oid, value in decode(certificate).subject if oid == COMMON_NAME_OID]
+    try:
+        return der.decode_text(names[-1]) if names else ""
+    except ValueError as error:
+        raise BadCertificate(f"malformed common name: {error}") from error
+
+
+def common_names_for_host(certificate: bytes, host: str) -> list[str]:
+    """Return the common names that match `host`, provided the certificate has no DNS alternative names."""
+    if is_address(host) or alternative_names(certificate)[0]:
+        return []
+    subject = decode(certificate).subject
+    names = [der.decode_text(value, "replace") for oid, value in subject if oid == COMMON_NAME_OID]
+    # A wildcard must be followed by at least two labels.
+    return [one for one in names if matches_host(one, host) and not re.fullmatch(r"\*\.[^.]*", one)]
+
+
+def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
+    """Return the DNS names and the IP addresses among a DER certificate's subject alternative names."""
+    names = decode(certificate).alternative_names
+    try:
+        hosts = [value.decode() for tag, value in names if tag == der.DNS_NAME]
+        return hosts, [_address_text(value) for tag, value in names if tag == der.IP_ADDRESS]
+    except ValueError as error:
+        raise BadCertificate(f"malformed alternative name: {error}") from error
+
+
+def has_name(certificate: bytes, wanted: str) -> bool:
+    """Return whether a DER certificate is valid for a host name or an IP address."""
+    hosts, addresses = alternative_names(certificate)
+    if is_address(wanted):
+        return _address_text(wanted.strip("[]").partition("%")[0]) in addresses
+    return any(matches_host(pattern, wanted) for pattern in hosts)
+
+
+def _address_text(value: bytes | str) -> str:
+    """Return the shortest form of an address. As in Go, `::ffff:a.b.c.d` is `a.b.c.d`."""
+    address = ipaddress.ip_address(value)
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
+def is_address(host: str) -> bool:
+    """Return whether a host is an IP address, which may be in brackets."""
+    try:
+        ipaddress.ip_address(host.removeprefix("[").removesuffix("]"))
+    except ValueError:
+        return False
+    return True
+
+
+class RevocationLists:
+    """The certificate revocation lists in one file, which is reloaded when it changes.
+
+    As in etcd, each certificate that a client sends is looked up by serial number. Its issuers in the CA file
+    are looked up too. The verified path is not sufficient for this, because it stops at the first trusted
+    certificate.
+
+    The constructor raises `BadCertificate` if the file is unusable.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._files = WatchedFiles([path])
+        (self._content,) = self._files.read()
+        self._serials = _read_lists(self._content)
+        self._trusted: Sequence[der.Certificate] | None = None
+        """The trusted CAs from which `_valid` and `_revoked` were computed."""
+        self._valid: list[der.Certificate] = []
+        self._revoked: list[der.Certificate] = []
+
+    def check(self, sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate]) -> None:
+        """Raise `BadCertificate` if the received chain is revoked or its status cannot be determined."""
+        self._reload_if_changed()
+        if not any(self._serials.values()):
+            return
+        if trusted is not self._trusted:
+            self._sort_authorities(trusted)
+        for certificate in sent:
+            own = self._serials.get(name_key(certificate.issuer))
+            # Serial numbers are unique only per issuer, so use only the issuer's list if there is one.
+            if any(certificate.serial in one for one in (self._serials.values() if own is None else [own])):
+                raise BadCertificate(f"certificate serial {certificate.serial:x} has been revoked")
+            issuer = _revoked_issuer(certificate, self._revoked, self._valid)
+            if issuer is not None:
+                raise BadCertificate(f"CA certificate serial {issuer.serial:x} has been revoked")
+
+    def _reload_if_changed(self) -> None:
+        (content,) = self._files.read()
+        if content is not self._content:
+            self._serials = _read_lists(content)
+            self._content, self._trusted = content, None
+
+    def _sort_authorities(self, trusted: Sequence[der.Certificate]) -> None:
+        """Split the trusted CAs into valid and revoked. A CA below a revoked CA also counts as revoked."""
+        valid = list(trusted)
+        revoked: list[der.Certificate] = []
+        # Skip roots: a root cannot revoke itself, and may share its serial with a certificate it issued.
+        found = [
+            one
+            for one in valid
+            if one.serial in self._serials.get(name_key(one.issuer), ()) and _is_issuer(one, one) is False
+        ]
+        while found:
+            revoked += found
+            valid = [one for one in valid if one not in found]
+            found = [one for one in valid if _revoked_issuer(one, revoked, valid) is not None]
+        self._trusted, self._valid, self._revoked = trusted, valid, revoked
+
+
+def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
+    """Return the revoked serial numbers by issuer. The file has one list in DER, or any number in PEM."""
+    path, data = file.path, file.data
+    if not isinstance(data, bytes):
+        reason = (getattr(data, "strerror", None) or str(data)).lower()
+        raise BadCertificate(f"cannot read the revocation list {path}: {reason}") from data
+    serials: dict[NameKey, set[int]] = {}
+    try:
+        blocks = der.decode_pem(data, "X509 CRL")
+        # A skipped list would let revoked certificates pass. Removing NUL bytes also exposes UTF-16 text.
+        if blocks and _UNREAD_LIST.search(_PEM_BLOCK.sub(b"", data).replace(b"\0", b"")):
+            raise ValueError("a part of it is a damaged PEM block, or is in DER or UTF-16")
+        for one in blocks or [data]:
+            revoked = [entry.serial_number for entry in x509.load_der_x509_crl(one)]
+            serials.setdefault(name_key(der.decode_list_issuer(one)), set()).update(revoked)
+    except (ValueError, x509.InvalidVersion) as error:
+        raise BadCertificate(f"{path} is not a revocation list: {error}") from error
+    return serials
+
+
+def _revoked_issuer(
+    certificate: der.Certificate, revoked: Sequence[der.Certificate], valid: Sequence[der.Certificate]
+) -> der.Certificate | None:
+    """Return a revoked CA that may have issued the certificate, unless a valid CA provably issued it."""
+    found = next((one for one in revoked if _is_issuer(one, certificate) is not False), None)
+    return None if found is None or any(_is_issuer(one, certificate) for one in valid) else found
+
+
+def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool | None:
+    """Return whether `authority` signed the certificate.
+
+    Return None if the names match but the signature cannot be checked.
+    """
+    if name_key(authority.subject) != name_key(certificate.issuer):
+        return False
+    try:
+        issuer = x509.load_der_x509_certificate(authority.data)
+        x509.load_der_x509_certificate(certificate.data).verify_directly_issued_by(issuer)
+    except InvalidSignature:
+        return False
+    except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
+        return None
+    return True
+
+
+def name_key(name: der.Name) -> NameKey:
+    """Normalize a distinguished name for comparison, as OpenSSL does."""
+    texts = ((oid, lower_ascii(der.decode_text(value, "replace"))) for oid, value in name)
+    return tuple((oid, " ".join(re.findall(r"\S+", text, re.ASCII))) for oid, text in texts)
+
+
+@functools.lru_cache(maxsize=16)  # a handshake reads the same certificate several times
+def decode(certificate: bytes) -> der.Certificate:
+    """Return the fields of a DER certificate."""
+    try:
+        return der.decode_certificate(certificate)
+    except ValueError as error:
+        raise BadCertificate(f"malformed certificate: {error}") from error

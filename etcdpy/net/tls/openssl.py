@@ -1,0 +1,87 @@
+"""Loads in-memory certificates into OpenSSL contexts, and extracts received chains from connections."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import ssl
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.net.tls import der
+from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.files import certificates_pem, read_authorities
+from etcdpy.net.tls.private_file import as_file
+from etcdpy.net.tls.settings import BadTls
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.net.tls.files import KeyPair
+
+
+def load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:
+    """Load our certificate chain and private key into `context`. Raises `OSError`."""
+    with as_file(certificates_pem(pair.certificates) + pair.key_pem) as path:
+        context.load_cert_chain(path)
+
+
+def load_authorities(context: ssl.SSLContext, trusted: Iterable[der.Certificate]) -> None:
+    """Add trusted CAs to `context`, skipping any that OpenSSL cannot parse."""
+    for certificate in trusted:
+        with contextlib.suppress(ssl.SSLError):
+            context.load_verify_locations(cadata=certificate.data)
+
+
+def load_anchor(context: ssl.SSLContext, pem: bytes) -> None:
+    """Load a certificate with trust settings, which OpenSSL reads only from files. Raises `OSError`."""
+    with as_file(pem) as path:
+        context.load_verify_locations(path)
+
+
+def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, ...]:
+    """Return the system's trusted CAs. `SSL_CERT_FILE` and `SSL_CERT_DIR` override the default paths."""
+    defaults = ssl.get_default_verify_paths()
+    paths = [Path(defaults.cafile)] if defaults.cafile else []
+    for directory in os.environ.get(defaults.openssl_capath_env, defaults.openssl_capath).split(os.pathsep):
+        with contextlib.suppress(OSError):
+            paths += sorted(Path(directory).iterdir()) if directory else []
+    found: list[der.Certificate] = []
+    for path in dict.fromkeys(Path(os.path.realpath(one)) for one in paths if os.path.isfile(one)):
+        with contextlib.suppress(BadTls):
+            found += read_authorities(path, use=use)
+    if hasattr(ssl, "enum_certificates"):  # Windows keeps its CAs in a certificate store
+        for data in ssl.create_default_context().get_ca_certs(binary_form=True):
+            with contextlib.suppress(ValueError):
+                found.append(der.decode_certificate(data))
+    return tuple(dict.fromkeys(found))
+
+
+def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:
+    """Return the certificate chain that the remote end sent, leaf first. Raises `BadCertificate`."""
+    method = "get_unverified_chain"
+    # `get_unverified_chain` is public since Python 3.13; the private `_sslobj` has had it since 3.10.
+    private: Any = getattr(connection, "_sslobj", None)
+    if hasattr(connection, method):
+        chain: list[bytes] = getattr(connection, method)()
+    elif hasattr(private, method):
+        chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in getattr(private, method)() or ()]
+    else:
+        chain = []
+    if not chain:
+        raise BadCertificate("cannot verify the certificate: Python does not provide its chain")
+    return tuple(chain)
+
+
+def decode_certificate_message(message: bytes, *, is_tls13: bool) -> tuple[bytes, ...]:
+    """Return the certificates in a TLS Certificate message (RFC 8446, section 4.4.2).
+
+    The message is not validated here, because OpenSSL rejects malformed messages.
+    """
+    position = 4 + (1 + int.from_bytes(message[4:5]) if is_tls13 else 0) + 3
+    certificates = []
+    while position < len(message):
+        end = position + 3 + int.from_bytes(message[position : position + 3])
+        certificates.append(message[position + 3 : end])
+        position = end + 2 + int.from_bytes(message[end : end + 2]) if is_tls13 else end
+    return tuple(certificates)

@@ -1,0 +1,14 @@
+"""Features for operators. A member can run without any of them.
+
+    backup      continuous backup to a directory or an object store, and restoring from it
+    join        `--join`: a member without data bootstraps a cluster, joins one or replaces itself
+    doctor      collects what the members report, compares it, and suggests remedies
+    console     the web console
+    tracing     OpenTelemetry spans for client requests
+
+`etcdpy.embed` connects them to a member; the member and its ports never import them. They add no entry types
+and no hidden keys to the replicated state, so they work in a cluster that also has etcd members. A tool
+reports only what it has checked, and says what it could not check.
+
+The packages are largely independent. Start with the `__init__.py` of the one that you need.
+"""

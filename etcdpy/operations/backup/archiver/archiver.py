@@ -1,0 +1,498 @@
+"""Decides when a member uploads segments and base snapshots, and when it prunes.
+
+Members do not coordinate. When a member's oldest change is due, it reads the end of the archive and uploads
+what is still missing. A change is due after one interval on the member that wrote the last segment, and
+slightly later on the other members, starting with the leader. Another member therefore takes over if the
+uploader crashes, lags or cannot reach the store. Segments are created conditionally: if two members upload at
+once, the loser continues after the winner's segment.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.archiver.audit import Audit
+from etcdpy.operations.backup.archiver.backlog import Backlog, NotReady
+from etcdpy.operations.backup.archiver.bases import Bases
+from etcdpy.operations.backup.archiver.entries import last_account_change, without_logins
+from etcdpy.operations.backup.archiver.notes import Place
+from etcdpy.operations.backup.archiver.report import Report
+from etcdpy.operations.backup.archiver.survey import End, Survey, look
+from etcdpy.operations.backup.archiver.tasks import Guard, Task, in_thread
+from etcdpy.operations.backup.archiver.timelines import ClaimPending, Timelines
+from etcdpy.operations.backup.archiver.upkeep import Upkeep
+from etcdpy.operations.backup.archiver.wall_clock import WallClock
+from etcdpy.operations.backup.errors import BackupError, DamagedError
+from etcdpy.operations.backup.format import Damage, Gap
+from etcdpy.storage.wal import EntryUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from etcdpy.foundation.metrics import Family
+    from etcdpy.operations.backup.archiver.environment import Environment
+    from etcdpy.operations.backup.archiver.upkeep import BaseCallback
+    from etcdpy.operations.backup.format import BaseManifest, Mark, Period, SegmentHeader, Timeline
+    from etcdpy.raft.messages import Entry
+
+# Age of an unarchived change, in upload intervals, at which a member takes over the upload. The values are
+# for a new leader (its predecessor may have been the uploader), any other leader, and the followers in id
+# order.
+NEW_LEADER_AGE = 0.2
+LEADER_AGE = 1.25
+MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
+RETRY = 0.4
+LIST_EVERY = 12
+CLAIM_RETRY_S = 1.0
+# Number of upload intervals that a member waits for its peers before it closes a gap or makes the first base.
+PATIENCE = 2
+# A member also takes over when its backlog fills this fraction of the memory limit, because reading entries
+# back from disk is slower.
+TAKEOVER_SHARE = 0.75
+# If the process is paused for longer than this, marks are approximate until the member has caught up.
+PAUSE_S = 1.0
+# A partitioned or lagging member sees nothing to archive. It therefore confirms at this interval, with a
+# linearizable read, that it has all changes. After `UNCONFIRMED_S_MAX` without success, it reports a lagging
+# backup.
+CONFIRM_S = 10.0
+UNCONFIRMED_S_MAX = 30.0
+
+
+class Archiver:
+    """The archiver of one member. Set it as `observer` of the background tasks before the member starts.
+
+    Attributes:
+        survey: the last known state of this member's timeline; None until the timeline is found.
+        is_uploader: no other member has written a segment since this member's last attempt.
+    """
+
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self.backlog = Backlog(environment)
+        self.report = Report(environment)
+        self._timelines = Timelines(environment, self.backlog, self.report)
+        self._bases = Bases(environment, self.backlog)
+        self._guard = Guard(self._give_up)
+        self._upkeep = Upkeep(
+            environment, self._bases, self.backlog.notes, self.report, self._guard, self._base_made
+        )
+        self._audit = Audit(environment, self.report, self._guard)
+        self._wall_clock = WallClock(environment.platform)
+        self._claims_task = Task(member, self._guard)
+        self._task = Task(member, self._guard)
+        self.survey: Survey | None = None
+        self.is_uploader = False
+        self._has_begun = self._is_new_leader = self._is_confirming = False
+        self._leader_found_at: float | None = None
+        self._started_at = self._ticked_at = self._advanced_at = self._confirmed_at = member.clock()
+        self._retry_at = self._search_at = self._list_at = self._listed_at = self._uploaded_at = -math.inf
+        self._looked_bytes = 0
+        self._lacking: tuple[int, float] | None = None  # index after which entries are missing; since when
+        self._finishing: tuple[int, Callable[[], None]] | None = None
+
+    def entries_applied(self) -> None:
+        self._guard.run(self.backlog.note_applied)
+        if not self._has_begun:
+            self._guard.run(self._maybe_begin)
+
+    def log_compacting(self) -> None:
+        self._guard.run(self.backlog.add_applied)
+
+    def tick(self, now: float) -> None:
+        self._guard.run(partial(self._tick, now))
+        if self._guard.error is not None:
+            self.report.gave_up(self._guard.error)
+            self._upkeep.refuse_requests(
+                BackupError("the backup has failed; restart this member to continue it")
+            )
+
+    def _tick(self, now: float) -> None:
+        self._watch_leader(now)
+        if self._wall_clock.tick():
+            # Propose an entry, so that a new segment records the clock step.
+            self._member.background.publishing.propose(lambda _: None)
+        self.backlog.tick()
+        self._maybe_begin()
+        self.report.tick(self.unarchived_age_s, lacks_recipient=self.lacks_recipient)
+        if self._has_begun and not self._task.is_running and now >= max(self._retry_at, self._due_at()):
+            self._task.start(self._run_round())
+        if now >= self._timelines.release_at and not self._claims_task.is_running:
+            self._claims_task.start(self._timelines.release_claims())
+        if self.survey is not None and self._finishing is None:
+            self._audit.tick(self.survey)
+            if self.is_uploader:
+                self._upkeep.tick(self.survey, self.backlog.last_index, self._audit.replaceable)
+        self._maybe_end_finishing()
+
+    def make_base(self, done: BaseCallback) -> None:
+        """Store a base with all acknowledged writes. Call `done` with its manifest or an error."""
+        self._upkeep.request(done)
+        self._retry_at = self._list_at = -math.inf
+
+    @property
+    def lacks_recipient(self) -> bool:
+        """Whether this member has no recipient, although the archive is encrypted."""
+        if self._environment.archive.recipients:
+            return False
+        is_declined = "backup-recipient" in self._member.config.declined
+        is_refused = self.survey is not None and self.survey.is_encrypted
+        return is_refused or (self._timelines.has_seen_encryption and not is_declined)
+
+    @property
+    def lacks_retention(self) -> bool:
+        """Whether this member uses a remembered retention because `--backup-retention` is not set."""
+        return self.backlog.notes.settings.retention_s > self._member.config.backup_retention_s
+
+    def finish(self, done: Callable[[], None]) -> None:
+        """Upload all changes so far. Call `done` on success or failure; a hung upload never calls it."""
+        self._guard.run(partial(self._finish, done))
+        if self._guard.error is not None:
+            done()
+
+    def _finish(self, done: Callable[[], None]) -> None:
+        self.backlog.add_applied()
+        self._finishing, self._retry_at = (self.backlog.last_index, done), -math.inf
+        if self._has_begun and not self._task.is_running and self.backlog.oldest_change() is not None:
+            self._task.start(self._run_round())
+        self._maybe_end_finishing()
+
+    def close(self, done: Callable[[], None] = lambda: None) -> None:
+        """Cancel the base upload in progress, if any. Call `done` once its parts are removed."""
+        self._bases.close(done)
+
+    def _give_up(self, error: Exception) -> None:
+        """Stop archiving on this member after an unexpected exception. The other members continue."""
+        if self._environment.raises_bugs:
+            raise error
+        self.is_uploader = False
+        self._member.fail_if_damaged(error)
+        self._environment.storage.hold_entries(0)
+        self.close()
+
+    @property
+    def unarchived_age_s(self) -> float:
+        """The age of the oldest change that cannot be restored. Without a base, no change can be restored."""
+        now, since = self._member.clock(), self.backlog.oldest_change()
+        since = min(now if since is None else since, self._audit.damaged_at)
+        if self.survey is None or self.survey.base is None:
+            since = min(since, self._started_at)
+        if now - self._confirmed_at > UNCONFIRMED_S_MAX or self._guard.error is not None:
+            since = min(since, self._confirmed_at)
+        return now - since
+
+    def families(self) -> Iterator[Family]:
+        """Yield the metrics."""
+        self._guard.run(self.backlog.add_applied)
+        survey, index, revision, base_ns = self.survey, 0, 0, 0
+        is_damaged = self._audit.damage is not None
+        if survey is not None and survey.base is not None and not is_damaged:
+            index, revision, base_ns = survey.end.index, survey.end.revision, survey.base.time_ns
+            if self.backlog.oldest_change() is None:
+                index = self.backlog.last_index
+        return self.report.families(
+            self.unarchived_age_s,
+            index,
+            revision,
+            base_ns,
+            is_uploader=self.is_uploader,
+            is_damaged=is_damaged,
+        )
+
+    # ---- scheduling
+
+    def _due_at(self) -> float:
+        """Return the time at which this member next reads the end of the archive."""
+        backlog, limits, survey = self.backlog, self._environment.limits, self.survey
+        if survey is None or backlog.added_bytes - self._looked_bytes >= limits.segment_bytes:
+            return -math.inf
+        due_at = min(self._upload_at(), self._search_at, self._base_at())
+        return due_at if survey.base is not None else min(due_at, self._list_at)
+
+    def _base_at(self) -> float:
+        """Return when this member next lists the archive in order to make a requested base or repair damage.
+
+        All members may detect damage at the same time. The uploader repairs it at once in `tick`; the other
+        members wait for staggered delays.
+        """
+        if self._upkeep.is_making_base:
+            return math.inf
+        if self._upkeep.has_requests:
+            return -math.inf
+        member = self._member
+        rank = sum(one.id < member.member_id for one in member.state.membership.members)
+        patience_s = PATIENCE * self._environment.interval_s
+        return max(self._audit.damaged_at + (rank + 1) * patience_s, self._listed_at + patience_s)
+
+    def _upload_at(self) -> float:
+        """Return when this member uploads the changes that are not known to be archived."""
+        member, since, interval_s = self._member, self.backlog.oldest_change(), self._environment.interval_s
+        limits = self._environment.limits
+        bytes_max = limits.segment_bytes if self.is_uploader else TAKEOVER_SHARE * limits.memory_bytes_max
+        if self.backlog.size_bytes >= bytes_max:
+            return -math.inf
+        if since is None:
+            return math.inf
+        if self._finishing is not None:
+            return -math.inf
+        if self.is_uploader:
+            return self._uploaded_at + interval_s
+        if member.is_leader:
+            return since + interval_s * (NEW_LEADER_AGE if self._is_new_leader else LEADER_AGE)
+        ids = [one.id for one in member.state.membership.members if one.id != member.leader_id]
+        rank = sum(one < member.member_id for one in ids)
+        return since + interval_s * MEMBER_AGES[min(rank, len(MEMBER_AGES) - 1)]
+
+    def _watch_leader(self, now: float) -> None:
+        """Detect a leader change, and other reasons why this member may be applying old entries."""
+        member, backlog = self._member, self.backlog
+        is_paused = now - self._ticked_at > PAUSE_S + member.config.heartbeat_interval_ms / 1000
+        self._ticked_at = now
+        if member.leader_found_at != self._leader_found_at:
+            self._leader_found_at, self._is_new_leader = member.leader_found_at, member.is_leader
+            backlog.is_catching_up = True
+        if is_paused or not member.leader_id or now - self._confirmed_at > UNCONFIRMED_S_MAX:
+            backlog.is_catching_up = True
+        self._confirm_caught_up(now)
+
+    def _confirm_caught_up(self, now: float) -> None:
+        def confirmed(error: Exception | None) -> None:
+            self._is_confirming = False
+            if error is None and not self._member.is_stopped:
+                self._guard.run(self.backlog.add_applied)
+                self.backlog.is_catching_up, self._confirmed_at = False, now
+
+        is_due = self.backlog.is_catching_up or now - self._confirmed_at >= CONFIRM_S
+        if is_due and self._member.leader_id and not self._is_confirming:
+            self._is_confirming = True
+            self._member.confirm_read(confirmed)
+
+    def _maybe_end_finishing(self, *, has_failed: bool = False) -> None:
+        if self._finishing is None:
+            return
+        index, done = self._finishing
+        is_archived = self.backlog.archived_index >= index or self.backlog.oldest_change() is None
+        has_base = self.survey is not None and (
+            self.survey.base is not None or not self._upkeep.is_making_base
+        )
+        if has_failed or not self._has_begun or (is_archived and has_base):
+            self._finishing, self._retry_at = None, math.inf
+            done()
+
+    # ---- one round
+
+    def _maybe_begin(self) -> None:
+        """Start archiving once the entry that publishes this member's URLs is applied.
+
+        No other history contains that entry, so it identifies a new timeline.
+        """
+        if not self._has_begun and self._member.background.publishing.is_published:
+            self._has_begun = True
+            self.backlog.add_applied()
+            self._task.start(self._begin())
+
+    async def _begin(self) -> None:
+        self._watch_leader(self._member.clock())
+        if self.backlog.notes.place is None:
+            await self._bases.copy_if_small()
+        await self._run_round()
+
+    async def _run_round(self) -> None:
+        clock, has_failed = self._member.clock, False
+        try:
+            await self._round()
+        except (BackupError, NotReady) as error:
+            pause_s = RETRY * self._environment.interval_s
+            if isinstance(error, ClaimPending):
+                pause_s = min(pause_s, CLAIM_RETRY_S)
+            self._retry_at = max(self._retry_at, clock() + pause_s)
+            self._list_at = -math.inf
+            has_failed = not self._upkeep.is_making_base
+            if isinstance(error, BackupError):
+                self.report.failed("upload changes", error)
+                self._upkeep.refuse_requests(error)
+        else:
+            self.report.succeeded("upload changes")
+        self._maybe_end_finishing(has_failed=has_failed)
+
+    async def _round(self) -> None:
+        clock, backlog = self._member.clock, self.backlog
+        self._looked_bytes = backlog.added_bytes
+        takes_over = not self.is_uploader and clock() >= self._upload_at()
+        needs_base = clock() >= self._base_at()
+        lists = needs_base or clock() >= self._list_at
+        survey = await self._look(lists=lists)
+        if takes_over and not lists and clock() >= self._upload_at():
+            survey = await self._look(lists=True)  # the uploader may have continued after a gap
+        is_late = clock() - self._advanced_at > PATIENCE * self._environment.interval_s
+        is_due = clock() >= self._upload_at()
+        self._is_new_leader &= not is_due
+        self.is_uploader |= is_due or (survey.base is None and is_late)
+        if self.is_uploader and survey.is_encrypted and not self._environment.archive.recipients:
+            self.is_uploader = False
+            self._environment.check_encryption(survey)
+        await self._timelines.probe()
+        damage = self._audit.replaceable
+        if self.is_uploader and survey.base is None:
+            self._upkeep.tick(survey, backlog.last_index, damage)
+        if needs_base:
+            self._upkeep.serve_requests(survey, damage)
+            if damage is not None:
+                self._upkeep.repair(survey, damage)
+        if is_due:
+            last_index, self._uploaded_at = backlog.last_index, clock()
+            try:
+                while self.is_uploader and backlog.archived_index < last_index:
+                    await self._upload()
+            except (BackupError, NotReady):
+                self._uploaded_at = -math.inf
+                raise
+
+    async def _look(self, *, lists: bool) -> Survey:
+        """Read what the other members have written, and check that the timeline still has this history."""
+        environment, now, before = self._environment, self._member.clock(), self.survey
+        found = None
+        if before is not None:
+            found = await in_thread(
+                environment.worker, partial(look, environment.archive, before, lists=lists)
+            )
+            if found is not None and not await self._timelines.is_own(found, before):
+                found = None
+            if found is None:
+                self.report.lost_timeline(before.timeline)
+                self._leave_timeline()
+        if found is None or now >= self._search_at:
+            found, lists = await self._timelines.find(self.survey, self._bases.copied_end), True
+            self._search_at = now + environment.limits.check_s
+        if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
+            found = replace(found, base=self.survey.base)  # this member has made a base meanwhile
+        self._accept(found)
+        assert self.survey is not None, "a timeline was accepted"
+        if lists:
+            self._listed_at = now
+            self._list_at = now + environment.interval_s * (LIST_EVERY if self.survey.base else RETRY)
+        return self.survey
+
+    def _leave_timeline(self) -> None:
+        self.survey, self.is_uploader, self._started_at = None, False, self._member.clock()
+        self._bases.drop_copy()
+        self._audit.reset()
+
+    def _accept(self, found: Survey, *, is_own_work: bool = False) -> None:
+        """Record the new state of the timeline. A member that has extended it becomes the uploader."""
+        before, timeline, now = self.survey, found.timeline, self._member.clock()
+        if before is None or before.timeline != timeline:
+            self.is_uploader = timeline == self._timelines.created
+            self._advanced_at = now
+            self._audit.reset()
+            self.report.found_timeline(found, is_new=self.is_uploader)
+        else:
+            end = max(before.end, found.end, key=lambda one: one.index)
+            found = replace(found, end=end)
+            if end.index > before.end.index and not is_own_work:
+                self.is_uploader, self._is_new_leader, self._advanced_at = False, False, now
+        notes, base_index = self.backlog.notes, 0 if found.base is None else found.base.index
+        notes.inherit_retention(found.retention_s)
+        if notes.place and notes.place.is_in(timeline) and base_index < notes.base_index and not is_own_work:
+            name = names.manifest_name(timeline.id, notes.base_index)
+            self._audit.add(Damage(name, "is missing or damaged", max(found.end.index, notes.base_index)))
+        if found.base is not None or not self.is_uploader:
+            self._bases.drop_copy()
+        if found.end.header is not None and (before is None or before.end != found.end):
+            self._upkeep.segment_added(found.end.header)
+            self.report.compare_clocks(found.end.header)
+        self.survey = found
+        self._audit.base_found(found)
+        if found.base is not None:
+            self.report.base_seen(found.base)
+        if found.end.index != self.backlog.archived_index:
+            self.backlog.archived_to(found.end.index)
+        notes.place, notes.base_index = Place(timeline.id, timeline.created_ns, found.end.index), base_index
+        notes.save()
+
+    async def _upload(self) -> None:
+        """Upload the next segment."""
+        environment, before = self._environment, self.survey
+        assert before is not None, "the timeline is known"
+        if self._upkeep.is_closing_gap:
+            raise NotReady
+        try:
+            entries, marks = await self.backlog.next_segment()
+        except EntryUnavailable as error:
+            self._close_gap(before, str(error))
+            raise NotReady from error
+
+        periods, retention_s = self._wall_clock.uncertain_times, self.backlog.notes.retention_s
+        job = partial(_write_segment, environment, before, entries, marks, periods, retention_s)
+        header, damage = await in_thread(environment.worker, job)
+        end = End.of_segment(header)
+        if not await self._timelines.is_own(Survey(before.timeline, end), before):
+            self.report.lost_timeline(before.timeline)
+            self._leave_timeline()
+            return
+        # The store may have kept another member's segment instead. Its times differ even if its entries are
+        # equal.
+        is_own_work = header.last_index == marks[-1].index and header.marks[-1].time_ns == max(
+            mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
+        )
+        self._accept(replace(self.survey or before, end=end), is_own_work=is_own_work)
+        if damage is not None:
+            self._audit.add(damage)
+
+    def _close_gap(self, survey: Survey, reason: str) -> None:
+        """Start a base that skips the entries this member lacks, unless another member uploads them first."""
+        member, index = self._member, survey.end.index
+        if self._lacking is None or self._lacking[0] != index:
+            self._lacking = index, member.clock()
+        is_alone = len(member.state.membership.members) == 1
+        if is_alone or member.clock() - self._lacking[1] >= PATIENCE * self._environment.interval_s:
+            gap = Gap(index, f"member {member.member_id:x} could not upload the entries: {reason}")
+            if self._upkeep.close_gap(survey, gap):
+                self.backlog.needed_from = self.backlog.last_index
+
+    def _base_made(self, timeline: Timeline, base: BaseManifest, gap: Gap | None) -> None:
+        survey, self.backlog.needed_from = self.survey, 0
+        if survey is not None and survey.timeline == timeline:
+            end = survey.end if gap is None else End.of_base(base)
+            self._accept(Survey(timeline, end, base), is_own_work=True)
+        self._maybe_end_finishing()
+
+
+def _write_segment(
+    environment: Environment,
+    survey: Survey,
+    entries: list[Entry],
+    marks: list[Mark],
+    periods: Iterable[Period],
+    retention_s: int,
+) -> tuple[SegmentHeader, Damage | None]:
+    """Append entries to a timeline as one segment, and read the file back. Blocks."""
+    archive, previous = environment.archive, survey.end.header
+    environment.check_room(environment.limits.segment_bytes)
+    accounts_index = None if previous is None else previous.accounts_index
+    # An entry raises the revision by at most one, and logins and user changes do not raise it. If every entry
+    # has raised the revision, there is no need to search for either kind.
+    if marks[-1].revision - survey.end.revision != len(entries):
+        entries, accounts_index = without_logins(entries), last_account_change(entries) or accounts_index
+    header = archive.write_segment(
+        survey.timeline.id,
+        entries,
+        revision_before=survey.end.revision,
+        marks=marks,
+        previous=previous,
+        release=environment.release,
+        lease_ttl_min_s=environment.member.config.lease_ttl_min_s,
+        anchor=survey.end.anchor,
+        uncertain_times=periods,
+        accounts_index=survey.end.index if accounts_index is None else accounts_index,
+        retention_s=retention_s,
+    )
+    try:
+        archive.check_segment(header.timeline, header.first_index)
+    except DamagedError as error:
+        return header, Damage(error.name, error.problem, header.last_index)
+    return header, None

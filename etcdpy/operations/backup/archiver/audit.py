@@ -1,0 +1,95 @@
+"""Schedules a member's checks of the archive, and tracks damage until a new base replaces the file."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.backup.archiver.checks import Checks
+from etcdpy.operations.backup.archiver.tasks import Task, in_thread
+from etcdpy.operations.backup.errors import BackupError
+
+if TYPE_CHECKING:
+    from etcdpy.operations.backup.archiver.environment import Environment
+    from etcdpy.operations.backup.archiver.report import Report
+    from etcdpy.operations.backup.archiver.survey import Survey
+    from etcdpy.operations.backup.archiver.tasks import Guard
+    from etcdpy.operations.backup.format import Damage
+
+# A check that failed to reach the store is retried after this fraction of the check interval.
+RETRY_SHARE = 1 / 60
+
+
+class Audit:
+    """Runs one member's checks: when its timeline is found, then periodically, and after each repair.
+
+    Attributes:
+        damage: a damaged file that no base has replaced yet.
+        damaged_at: when the damage was found, on the member's clock.
+    """
+
+    def __init__(self, environment: Environment, report: Report, guard: Guard) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self._report = report
+        self._task = Task(member, guard)
+        self.reset()
+
+    def reset(self) -> None:
+        """Discard the recorded damage and the progress of the checks, and make the next check due."""
+        limits, member = self._environment.limits, self._member
+        self._checks = Checks(
+            self._environment.archive,
+            limits.read_requests_max,
+            limits.read_bytes_max,
+            lambda: member.is_stopped,
+        )
+        self.damage: Damage | None = None
+        self.damaged_at, self._due_at = math.inf, -math.inf
+        self._is_lasting = False
+
+    @property
+    def replaceable(self) -> Damage | None:
+        """The damage, or None if a new base did not replace the file (a stray file with a huge index)."""
+        return None if self._is_lasting else self.damage
+
+    def tick(self, survey: Survey) -> None:
+        if survey.base is None or self.replaceable is not None or self._task.is_running:
+            return
+        if self._member.clock() >= self._due_at:
+            self._task.start(self._check(survey))
+
+    def add(self, damage: Damage) -> None:
+        """Record a damaged file."""
+        self._report.damage_found(damage)
+        if self.damage is None or self.damage.index < damage.index:
+            self.damage, self.damaged_at = damage, min(self.damaged_at, self._member.clock())
+
+    def base_found(self, survey: Survey) -> None:
+        if self.damage is None or survey.base is None:
+            return
+        if survey.base.index > self.damage.index:
+            self._report.damage_replaced(self.damage, survey.base)
+            self.reset()
+        elif survey.base.damage == self.damage and not self._is_lasting:
+            self._is_lasting = True
+            self._report.damage_lasts(self.damage)
+
+    async def _check(self, survey: Survey) -> None:
+        checks, check_s = self._checks, self._environment.limits.check_s
+        self._due_at = self._member.clock() + check_s
+        try:
+            damage = await in_thread(self._environment.worker, partial(checks.run, survey))
+        except BackupError as error:
+            self._due_at = min(self._due_at, self._member.clock() + RETRY_SHARE * check_s)
+            self._report.failed("check the archive", error)
+            return
+        if checks is self._checks:
+            self._report.checked(has_read_all=damage is None and checks.has_read_all)
+            if self._is_lasting and damage != self.damage:
+                self.reset()  # the next check finds any remaining damage
+            elif self.damage is not None and self._is_lasting:
+                self._report.damage_lasts(self.damage)
+            elif damage is not None:
+                self.add(damage)

@@ -1,0 +1,93 @@
+"""The dependencies and limits that all parts of the archiver share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+from etcdpy import __version__
+from etcdpy.operations.backup.errors import BackupError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.operations.backup.archive import Archive
+    from etcdpy.operations.backup.archiver.survey import Survey
+    from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
+    from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.disk.log_writer import RaftStorage
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Platform, Worker
+
+MIB = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """Sizes and intervals that have no flag. The simulator uses smaller values.
+
+    Attributes:
+        segment_bytes: a backlog of this size is uploaded immediately.
+        memory_bytes_max: memory limit of the backlog. Older entries are re-read from the write-ahead log.
+        notes_max: number of marks that survive a restart; enough for all files that the log retains.
+        log_bytes_min: minimum size of the log since the last base before its size triggers a new base.
+        check_s: the interval between checks of the archive, and between comparisons of all timelines.
+        read_requests_max, read_bytes_max: the budget of one check for reading file contents.
+    """
+
+    segment_bytes: int = 4 * MIB
+    memory_bytes_max: int = 32 * MIB
+    notes_max: int = 2048
+    log_bytes_min: int = 256 * MIB
+    check_s: float = 3600.0
+    read_requests_max: int = 1000
+    read_bytes_max: int = 256 * MIB
+
+
+class BaseReader(Protocol):
+    """A database in etcd's format, without its digest. `server.snapshots.SnapshotReader` implements it."""
+
+    head: Snapshot
+    revision: int
+    size_bytes: int
+
+    def read(self, size: int, /) -> bytes: ...
+
+    def close(self) -> None: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Environment:
+    """The dependencies of one member's archiver.
+
+    Attributes:
+        worker: runs blocking jobs. Several run at once, and a job may hang forever.
+        open_snapshot: opens a snapshot that has at least all applied entries, including the v2 store.
+        check_room: raises StoreError if there is too little free space for the given size. Blocks.
+        raises_bugs: raise unexpected errors (for the simulator) instead of stopping only the backup.
+    """
+
+    member: Member
+    storage: RaftStorage
+    platform: Platform
+    archive: Archive
+    worker: Worker
+    open_snapshot: Callable[[Callable[[BaseReader | None, Exception | None], None]], None]
+    check_room: Callable[[int], None] = lambda size: None
+    limits: Limits = Limits()
+    release: str = __version__
+    raises_bugs: bool = False
+
+    @property
+    def interval_s(self) -> float:
+        return self.member.config.backup_interval_s
+
+    def check_encryption(self, survey: Survey) -> None:
+        """Raise BackupError if this member would add unencrypted files to an encrypted timeline."""
+        if survey.is_encrypted and not self.archive.recipients:
+            raise BackupError("the archive is encrypted: set --backup-recipient, or use another --backup-url")
+
+    def has_settings_of(self, file: SegmentHeader | BaseManifest) -> bool:
+        """Return whether a file was written with this member's release, minimum lease TTL and recipients."""
+        own = (self.release, self.member.config.lease_ttl_min_s, self.archive.recipients.names)
+        return own == (file.release, file.lease_ttl_min_s, file.recipients)

@@ -1,0 +1,108 @@
+"""The archiver's state that survives a restart: its timeline, and the marks of unarchived entries.
+
+The write-ahead log has these entries, but not their revisions or times. The notes are stored in the bucket
+`identity`, which is excluded from snapshots and hashes and is flushed together with the applied index.
+"""
+
+from __future__ import annotations
+
+import math
+from struct import Struct
+from typing import TYPE_CHECKING, NamedTuple
+
+from etcdpy.foundation.durations import duration_text
+from etcdpy.operations.backup.format import Mark
+from etcdpy.server.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
+from etcdpy.storage.backend import Bucket
+
+if TYPE_CHECKING:
+    from etcdpy.operations.backup.format import Timeline
+    from etcdpy.server.member import Member
+
+_BASE_KEY = b"backup_base"
+_MARK_PREFIX, _MARKS_END = b"backup_mark/", b"backup_mark0"
+_PLACE = Struct(">16sqQ")
+_MARK = Struct(">QQq?")
+
+
+class Place(NamedTuple):
+    """A timeline of this member's history, and the index up to which it is known to be archived."""
+
+    timeline_id: str
+    created_ns: int
+    archived_index: int
+
+    def is_in(self, timeline: Timeline) -> bool:
+        """Return whether this place is in `timeline`. Also compares times, as release 0.1 reuses ids."""
+        return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
+
+
+class Notes:
+    """The archiver's persistent state. Assign to the attributes; `save` writes what has changed.
+
+    Attributes:
+        base_index: index of the newest base seen in the timeline of `place`; 0 if there is none.
+        marks: in ascending order.
+    """
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._backend = backend = member.state.backend
+        stored = backend.get(Bucket.IDENTITY, PLACE_KEY) or b""
+        self.place: Place | None = None
+        if len(stored) == _PLACE.size:
+            name, created_ns, index = _PLACE.unpack(stored)
+            self.place = Place(name.decode(errors="replace"), created_ns, index)
+        rows = backend.items(Bucket.IDENTITY, _MARK_PREFIX, _MARKS_END)
+        self.marks = [Mark(*_MARK.unpack(value)) for _, value in rows if len(value) == _MARK.size]
+        self._saved_place, self._saved_marks = self.place, list(self.marks)
+        self.base_index = self._saved_base_index = int.from_bytes(
+            backend.get(Bucket.IDENTITY, _BASE_KEY) or b""
+        )
+        self.origin = Origin.read(backend)
+        self._saved_settings = Settings.read(backend)
+        self.settings = self._saved_settings.updated(member.config)
+
+    @property
+    def retention_s(self) -> int:
+        """The retention in use, in whole seconds that fit the archive's format."""
+        return math.ceil(min(self.settings.retention_s, 1 << 62))
+
+    def inherit_retention(self, retention_s: int) -> None:
+        """Adopt the archive's retention if it is longer, unless `--backup-retention` is set."""
+        member = self._member
+        if retention_s > self.settings.retention_s and not member.config.is_set("backup-retention"):
+            self.settings = self.settings._replace(retention_s=retention_s)
+            member.log.warn(
+                "--backup-retention is not set, so the archive's longer retention stays in use; set the flag",
+                retention=duration_text(retention_s),
+            )
+
+    def save(self) -> None:
+        state = self._member.state
+        backend = state.backend
+        if state.applier.is_busy or backend.lack_of_room is not None:
+            return
+        if backend is not self._backend:  # a snapshot from the leader has no notes
+            self._backend, self._saved_place, self._saved_marks = backend, None, []
+            self._saved_settings, self._saved_base_index = Settings(), 0
+        if self.base_index != self._saved_base_index:
+            self._saved_base_index = self.base_index
+            backend.put(Bucket.IDENTITY, _BASE_KEY, self.base_index.to_bytes(8))
+        if self.settings != self._saved_settings:
+            self._saved_settings = self.settings
+            backend.put(Bucket.IDENTITY, SETTINGS_KEY, self.settings.encode())
+        if self.place is not None and self.place != self._saved_place:
+            name, created_ns, index = self._saved_place = self.place
+            backend.put(Bucket.IDENTITY, PLACE_KEY, _PLACE.pack(name.encode(), created_ns, index))
+        if self.marks != self._saved_marks:
+            saved, wanted = set(self._saved_marks), set(self.marks)
+            for mark in sorted(saved - wanted):
+                backend.delete(Bucket.IDENTITY, _key(mark))
+            for mark in sorted(wanted - saved):
+                backend.put(Bucket.IDENTITY, _key(mark), _MARK.pack(*mark))
+            self._saved_marks = list(self.marks)
+
+
+def _key(mark: Mark) -> bytes:
+    return _MARK_PREFIX + mark.index.to_bytes(8, "big")

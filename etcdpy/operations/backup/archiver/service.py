@@ -1,0 +1,170 @@
+"""Connects the archiver to a real member: its settings, threads, free disk space and shutdown."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.durations import duration_text
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.archiver.archiver import Archiver
+from etcdpy.operations.backup.archiver.environment import Environment
+from etcdpy.operations.backup.archiver.rpc import backup_methods
+from etcdpy.operations.backup.encryption import Recipients
+from etcdpy.operations.backup.errors import BackupError, SettingError, StoreError
+from etcdpy.operations.backup.location import parse_url
+from etcdpy.operations.backup.object_store import PROFILE_IGNORED, is_profile_ignored
+from etcdpy.operations.backup.store import open_store
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.space.thresholds import PLENTY_BYTES
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.storage.backend.volume import volume_of
+from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.api.rpc.grpc.router import Method
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import MemberLoop, Platform
+    from etcdpy.server.runtime import Runtime
+
+T = TypeVar("T")
+
+# How long a stopping member waits for its last upload.
+STOP_S = 2.0
+# How long a stopping member waits for an unfinished base to be removed, if the last upload did not hang.
+ABORT_S = 1.0
+# If the archive shares a volume with the member's data, it leaves this fraction of the volume free, up to 1
+# GiB. It also leaves space for the next write-ahead log file and for a copy of the database.
+FREE_SHARE = 0.25
+
+
+class Backup:
+    """The continuous backup of one member. Raises ConfigError."""
+
+    archiver: Archiver
+    methods: list[Method]
+    _member: Member
+
+    def __init__(self, config: Config, log: Logger) -> None:
+        self._archive = archive = open_archive(config)
+        retention, recipients = duration_text(config.backup_retention_s), list(archive.recipients.names)
+        log.info("backup is enabled", url=archive.store.url, retention=retention, recipients=recipients)
+        for warning in find_warnings(config, archive):
+            log.warn(warning)
+
+    def attach(self, runtime: Runtime, platform: Platform) -> None:
+        """Create the archiver for a member that has not started yet."""
+        self._member = member = runtime.member
+        member.background.observer = self.archiver = Archiver(
+            Environment(
+                member=member,
+                storage=runtime.storage,
+                platform=platform,
+                archive=self._archive,
+                worker=DaemonWorker(platform.loop),
+                open_snapshot=partial(runtime.snapshots.open, needs_extension=True),
+                check_room=partial(_check_room, member.config, directory_of(member.config)),
+            )
+        )
+        self.methods = backup_methods(runtime.api, self.archiver)
+
+    async def stop(self) -> None:
+        """Upload the last changes before the member stops. Wait at most `STOP_S` for the store."""
+        member, finished, closed = self._member, asyncio.Event(), asyncio.Event()
+        if not member.is_stopped:
+            self.archiver.finish(finished.set)
+            try:
+                await asyncio.wait_for(finished.wait(), STOP_S)
+            except TimeoutError:
+                member.log.warn("stopping before the backup is complete; it continues at the next start")
+        self.archiver.close(closed.set)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(closed.wait(), ABORT_S if finished.is_set() else 0)
+
+
+def open_archive(config: Config) -> Archive:
+    """Return the archive of `--backup-url` without contacting it. Raises ConfigError."""
+    flag = "--backup-recipient"
+    try:
+        recipients = Recipients(config.backup_recipient)
+        if not recipients and config.is_set("backup-recipient") and "backup-recipient" not in config.declined:
+            raise SettingError(
+                "it is empty; leave it out, or set it to none, for an archive without encryption"
+            )
+        flag = "--backup-url"
+        return Archive(open_store(config.backup_url), recipients=recipients)
+    except SettingError as error:
+        raise ConfigError(f"{flag}: {error}") from None
+
+
+def directory_of(config: Config) -> Path | None:
+    """Return the directory of the archive, None for a remote one."""
+    location = parse_url(config.backup_url)
+    return None if location.is_remote else Path(location.path).absolute()
+
+
+def find_warnings(config: Config, archive: Archive) -> list[str]:
+    directory, found = directory_of(config), []
+    if directory is None and not archive.recipients and "backup-recipient" not in config.declined:
+        found.append(
+            "the backup is not encrypted, and contains all values and password hashes; set --backup-recipient"
+        )
+    if directory is not None and directory.is_relative_to(config.data_dir.absolute()):
+        found.append(
+            "the backup is in the data directory and would be lost with it; choose another --backup-url"
+        )
+    if parse_url(config.backup_url).scheme == "s3" and is_profile_ignored():
+        found.append(PROFILE_IGNORED)
+    return found
+
+
+class DaemonWorker:
+    """A `Worker` that runs each job in a daemon thread, so a hung job does not block the exit."""
+
+    def __init__(self, loop: MemberLoop) -> None:
+        self._loop = loop
+
+    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+        def run_job() -> None:
+            try:
+                self._loop.call_from_thread(partial(done, job(), None))
+            except (BackupError, EntryUnavailable) as error:
+                self._loop.call_from_thread(partial(done, None, error))
+            except BaseException as error:  # noqa: BLE001 - a backup must not end the member
+                self._loop.call_from_thread(partial(done, None, BackupError(repr(error))))
+
+        try:
+            threading.Thread(target=run_job, name="backup", daemon=True).start()
+        except RuntimeError as error:
+            self._loop.call_soon(partial(done, None, BackupError(str(error))))
+
+
+def _check_room(config: Config, directory: Path | None, size_bytes: int) -> None:
+    """Raise StoreError if writing `size_bytes` to the archive would leave the member too little space.
+
+    This can only happen if the archive is on the volume of the database or of the write-ahead log.
+    """
+    if directory is None:
+        return
+    volume = next(filter(None, map(volume_of, (directory, *directory.parents))), None)
+    where = layout(config)
+    own = filter(None, map(volume_of, (where.snap_dir, where.wal_dir)))
+    if volume is None or all(volume.device != one.device for one in own):
+        return
+    kept = (
+        min(int(FREE_SHARE * volume.size_bytes), PLENTY_BYTES) + SEGMENT_BYTES + where.backend.stat().st_size
+    )
+    if volume.available_bytes - size_bytes < kept:
+        raise StoreError(
+            f"{directory} is on the volume of the member's data, which needs the last {human_bytes(kept)}; "
+            "use another volume, or a shorter --backup-retention"
+        )

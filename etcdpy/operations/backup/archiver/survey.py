@@ -1,0 +1,188 @@
+"""Finds the timelines of an archive and the ends of their logs. These functions block."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import count
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
+from etcdpy.operations.backup.format import Timeline, recorded_retention_s
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.operations.backup.archive import Archive
+    from etcdpy.operations.backup.format import Anchor, BaseManifest, SegmentHeader
+
+# With more new segments than this, one listing is faster than reading their headers in turn.
+FOLLOWED_MAX = 16
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """The entry after which a log continues. `header` is None at the start of the log and after a gap."""
+
+    index: int
+    term: int
+    revision: int
+    anchor: Anchor | None
+    header: SegmentHeader | None = None
+
+    @classmethod
+    def of_segment(cls, header: SegmentHeader) -> End:
+        return cls(header.last_index, header.last_term, header.revision_after, header.anchor, header)
+
+    @classmethod
+    def of_base(cls, base: BaseManifest) -> End:
+        return cls(base.index, base.term, base.revision, base.anchor)
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """A timeline with the end of its log and its newest base."""
+
+    timeline: Timeline
+    end: End
+    base: BaseManifest | None = None
+
+    @property
+    def newest_time_ns(self) -> int:
+        header = self.end.header
+        return max(header.marks[-1].time_ns if header else 0, self.base.time_ns if self.base else 0)
+
+    @property
+    def retention_s(self) -> int:
+        """The retention that the timeline last recorded; 0 if it has none."""
+        return recorded_retention_s(self.end.header, self.base)
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether the last segment or the newest base is encrypted."""
+        return any(file is not None and file.recipients for file in (self.end.header, self.base))
+
+    @classmethod
+    def of_new(cls, timeline: Timeline) -> Survey:
+        return cls(
+            timeline, End(timeline.start_index, timeline.start_term, timeline.start_revision, timeline.anchor)
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The timelines of an archive.
+
+    Attributes:
+        own: the timelines with the member's cluster id, highest start index first.
+        claims: this cluster's claims, which are the locks for creating a timeline.
+        free_id: the id for the next claim. Members that see the same timelines derive the same id.
+        all: the readable timelines of all clusters, excluding claims.
+    """
+
+    own: list[Timeline]
+    claims: list[Timeline]
+    free_id: str
+    all: list[Timeline]
+
+
+def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -> Listing:
+    """List the timelines. A listing may lag, so also read the `expected` ids and the claims directly."""
+    found = {one: _read_timeline(archive, one) for one in sorted({*archive.timeline_ids(), *expected})}
+
+    def is_free(timeline_id: str) -> bool:
+        if timeline_id not in found:
+            found[timeline_id] = _read_timeline(archive, timeline_id, lists=False)
+        return not found[timeline_id]
+
+    free_id = next(filter(is_free, (names.derived_id(cluster_id, number) for number in count())))
+    readable = [one for one in found.values() if isinstance(one, Timeline)]
+    claims = [one for one in readable if one.is_claim and one.cluster_id == cluster_id]
+    unlisted = sorted(filter(names.TIMELINE_ID.fullmatch, {one.parent for one in claims} - set(found)))
+    parents = (_read_timeline(archive, one, lists=False) for one in unlisted)
+    readable += [one for one in parents if isinstance(one, Timeline)]
+    readable = [one for one in readable if not one.is_claim]
+    own = [one for one in readable if one.cluster_id == cluster_id]
+    own.sort(key=lambda timeline: (timeline.start_index, timeline.created_ns), reverse=True)
+    return Listing(own, claims, free_id, readable)
+
+
+def has_encrypted_base(archive: Archive, timelines: Iterable[Timeline]) -> bool:
+    """Return whether the newest base of any of the timelines is encrypted."""
+    for timeline in timelines:
+        with suppress(NewerFormatError):
+            if (base := _newest_base(archive, timeline.id, None)) is not None and base.recipients:
+                return True
+    return False
+
+
+def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
+    """Return the current state of a timeline, or None if it was removed or cannot be continued.
+
+    Args:
+        lists: use listings to also find new bases and segments after a gap. A listing costs ten times as much
+            as a read.
+    """
+    try:
+        if archive.read_timeline(known.timeline.id) != known.timeline:
+            return None
+        header = known.end.header
+        if header is not None and archive.find_header(known.timeline.id, header.first_index) != header:
+            # The last known segment was pruned, or the archive was replaced by an older copy.
+            found = _list(archive, Survey.of_new(known.timeline))
+            return found if found.end.index > known.end.index else None
+        end = None if lists else _follow(archive, known.timeline.id, known.end)
+        return _list(archive, known) if end is None else replace(known, end=end)
+    except (DamagedError, NewerFormatError):
+        return None
+
+
+def _read_timeline(archive: Archive, timeline_id: str, *, lists: bool = True) -> Timeline | bool:
+    """Return the timeline, or, if it is unreadable, whether its id is taken.
+
+    Args:
+        lists: if `timeline.json` is missing, list the folder for other files.
+    """
+    try:
+        return archive.read_timeline(timeline_id)
+    except MissingError:
+        # An empty folder may belong to a timeline that another member is creating.
+        if not lists or not (archive.base_indexes(timeline_id) or any(archive.segment_indexes(timeline_id))):
+            return False
+        return _read_timeline(archive, timeline_id, lists=False) or True
+    except (DamagedError, NewerFormatError):
+        return True
+
+
+def _follow(archive: Archive, timeline_id: str, end: End) -> End | None:
+    for _ in range(FOLLOWED_MAX):
+        header = archive.find_header(timeline_id, end.index + 1)
+        if header is None:
+            return end
+        end = End.of_segment(header)
+    return None
+
+
+def _list(archive: Archive, known: Survey) -> Survey:
+    timeline_id, end = known.timeline.id, known.end
+    after = end.header.first_index if end.header else 0
+    if last := max(archive.segment_indexes(timeline_id, max(after - 1, 0)), default=0):
+        header = end.header if end.header and last == after else archive.read_header(timeline_id, last)
+        end = End.of_segment(header) if header.last_index > end.index else end
+    base = _newest_base(archive, timeline_id, known.base)
+    if base is not None and base.gap is not None and base.index > end.index:
+        end = End.of_base(base)
+    return Survey(known.timeline, _follow(archive, timeline_id, end) or end, base)
+
+
+def _newest_base(archive: Archive, timeline_id: str, known: BaseManifest | None) -> BaseManifest | None:
+    """Return the newest readable manifest. `known` is also tried, because the listing may lag."""
+    for index in sorted(
+        {*archive.base_indexes(timeline_id), *([known.index] if known else [])}, reverse=True
+    ):
+        try:
+            return archive.read_manifest(timeline_id, index)
+        except DamagedError:
+            continue
+    return None

@@ -1,0 +1,319 @@
+"""Finds the timeline of this member's history in the archive, or creates one.
+
+The cluster id does not identify a history: a cluster restored with the same flags has the same id, and so
+does a copy of a data directory. The end of each timeline is therefore compared with the member's log.
+
+A new timeline has a random id. To ensure that a cluster creates only one, a member first creates a *claim*:
+an empty timeline under an id that all members derive from the listing. A member of release 0.1 creates its
+real timeline under that same id. It either wins the race, or finds a claim that it cannot compare with its
+log and waits for the real timeline.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.archiver.backlog import NotReady
+from etcdpy.operations.backup.archiver.survey import End, Survey, find_timelines, has_encrypted_base, look
+from etcdpy.operations.backup.archiver.tasks import Callback, in_thread
+from etcdpy.operations.backup.errors import BackupError
+from etcdpy.operations.backup.format import CLAIM, Anchor, Timeline
+from etcdpy.operations.backup.store import check_conditional_creation
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.operations.backup.archive import Archive
+    from etcdpy.operations.backup.archiver.backlog import Backlog
+    from etcdpy.operations.backup.archiver.environment import Environment
+    from etcdpy.operations.backup.archiver.report import Report
+    from etcdpy.operations.backup.archiver.survey import Listing
+
+FIRST = "the first backup of this cluster"
+FORCED = "--force-new-cluster"
+DIFFERENT = "the cluster's log does not continue an earlier timeline"
+RESTORED = "a restore"
+LOST = "the earlier timeline was missing or damaged"
+# A claim is kept this long after the timeline exists, to stop a member of release 0.1 with an outdated
+# listing.
+CLAIM_S = 3.0
+# How long a member waits for the timeline that another member has claimed. That member may have crashed.
+CLAIM_WAIT_S = 30.0
+# Number of upload intervals that a member waits for a peer to extend a timeline that it cannot compare with
+# its log.
+UNCERTAIN_INTERVALS = 4
+# The wait may be longer by this factor while the timeline grows, because the peer may be uploading a backlog.
+MOVING_FACTOR = 10
+
+
+class ClaimPending(NotReady):
+    """Another member is creating the timeline. Retry soon, regardless of the upload interval."""
+
+
+class Timelines:
+    """Chooses the timeline of one member. Its coroutines raise BackupError and NotReady.
+
+    Attributes:
+        created: the last timeline that this member has tried to create.
+        has_seen_encryption: the member has no recipient, but the archive has an encrypted timeline.
+        release_at: when `release_claims` is due.
+    """
+
+    def __init__(self, environment: Environment, backlog: Backlog, report: Report) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self._backlog = backlog
+        self._report = report
+        self.created: Timeline | None = None
+        self.has_seen_encryption = False
+        self.release_at = math.inf
+        self._claim: Timeline | None = None  # the claim that this member has tried to create
+        self._claims: list[Timeline] = []  # the claims in the last listing
+        self._claims_seen_at: dict[Timeline, float] = {}
+        self._lost_id = ""  # the timeline that was reported as missing
+        self._was_alone = len(member.state.membership.members) == 1
+        self._is_forced = member.config.force_new_cluster
+        self._is_probed = self._is_creating = False
+        # End indexes of the timelines that cannot be compared, when they last changed, and when the wait
+        # began.
+        self._uncertain: tuple[list[int], float, float] | None = None
+
+    async def find(self, known: Survey | None, start: End | None) -> Survey:
+        """Return the latest timeline of this history.
+
+        Args:
+            known: the timeline that the member has used so far.
+            start: where a new timeline would begin; by default after the last applied entry.
+        """
+        for _ in range(3):  # list before the claim, after the claim, and after the timeline
+            listing = await self._list()
+            found, uncertain = await self._compare(listing.own, known)
+            if found is not None:
+                self._uncertain, self._is_forced, self._is_creating = None, False, False
+                self._claim, self._lost_id = None, ""
+                self.release_at = self._member.clock() + CLAIM_S if self._claims else math.inf
+                return found
+            self._wait_for_claims()
+            self._wait_for_others(uncertain)
+            await self._create(listing, start)
+        raise NotReady
+
+    async def release_claims(self) -> None:
+        """Delete obsolete claims. Errors are ignored: a leftover claim only delays the next timeline."""
+        claims, self._claims, self.release_at = self._claims, [], math.inf
+        await in_thread(self._environment.worker, partial(_delete, self._environment.archive, claims))
+
+    async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
+        """Return whether a timeline has this member's history; None if its log is too short to decide.
+
+        Args:
+            before: an earlier state of the timeline that is known to have this history.
+        """
+        ends = [found.end]
+        if found.base is not None and found.base.index > found.end.index:
+            ends.append(End.of_base(found.base))
+        compared = 0 if before is None else before.end.index
+        verdicts = [await self._has(end, compared) for end in ends if end.index > compared]
+        if False in verdicts:
+            return False
+        place = self._backlog.notes.place
+        was_own = found.timeline == self.created
+        if place is not None and place.is_in(found.timeline):
+            # A copied data directory has the same notes, so they prove nothing about later entries.
+            was_own |= before is not None or ends[-1].index <= place.archived_index
+        return True if True in verdicts or was_own else None
+
+    async def probe(self) -> None:
+        """Check once that the store is writable, and that two members cannot overwrite each other's files."""
+        if not self._is_probed:
+            store = self._environment.archive.store
+            await in_thread(self._environment.worker, partial(check_conditional_creation, store))
+            self._is_probed = True
+
+    async def _list(self) -> Listing:
+        environment, place = self._environment, self._backlog.notes.place
+        archive = environment.archive
+        expected = [one.id for one in (self.created, self._claim) if one is not None]
+        expected += [one.parent for one in self._claims] + ([place.timeline_id] if place else [])
+        ids = list(filter(names.TIMELINE_ID.fullmatch, expected))
+        listing = await in_thread(
+            environment.worker, partial(find_timelines, archive, self._member.cluster_id, ids)
+        )
+        self._claims = listing.claims
+        if place is not None and not any(map(place.is_in, listing.own)):
+            self._report_lost(place.timeline_id)
+        if not archive.recipients:
+            search = partial(has_encrypted_base, archive, listing.all)
+            self.has_seen_encryption = await in_thread(environment.worker, search)
+        return listing
+
+    async def _compare(
+        self, timelines: list[Timeline], known: Survey | None
+    ) -> tuple[Survey | None, list[int]]:
+        """Return the first timeline of this history, and the end indexes of undecided timelines."""
+        environment, place = self._environment, self._backlog.notes.place
+        uncertain: list[int] = []
+        for timeline in timelines:
+            if self._is_left_by_force(timeline):
+                continue
+            before = known if known is not None and known.timeline == timeline else None
+            job = partial(look, environment.archive, before or Survey.of_new(timeline), lists=True)
+            found = await in_thread(environment.worker, job)
+            if found is None:
+                if place is not None and place.is_in(timeline):
+                    self._report_lost(timeline.id)
+                continue
+            is_own = await self.is_own(found, before)
+            if is_own:
+                return found, uncertain
+            if is_own is None and not self._is_before_own(timeline):
+                uncertain.append(found.end.index)
+        return None, uncertain
+
+    async def _has(self, end: End, compared: int) -> bool | None:
+        """Return whether the member's log has the last entry of a file; None if that cannot be decided.
+
+        Args:
+            compared: the timeline is known to match up to this index, so an earlier anchor proves nothing.
+        """
+        backlog = self._backlog
+        if end.index > backlog.last_index:
+            # Archived entries are committed, so after a linearizable read this member has all of its
+            # cluster's.
+            await Callback(self._catch_up)
+            backlog.add_applied()
+            if self._member.applied_index > backlog.last_index:
+                raise NotReady
+            if end.index > backlog.last_index:
+                return False
+        last = await backlog.entry(end.index) if end.index else None
+        if last is not None and last.term != end.term:
+            return False
+        if end.anchor is None or end.anchor.index <= compared:
+            return None
+        entry = await backlog.entry(end.anchor.index)
+        return None if entry is None else Anchor.of(entry) == end.anchor
+
+    def _catch_up(self, done: Callable[[None, Exception | None], None]) -> None:
+        self._member.confirm_read(lambda error: done(None, None if error is None else NotReady()))
+
+    def _is_left_by_force(self, timeline: Timeline) -> bool:
+        """Return whether `--force-new-cluster` forbids this member to continue a timeline.
+
+        The members that the flag has removed may still write to the timeline. A timeline created because of
+        the flag is allowed, since the flag is often still set at later starts.
+        """
+        is_new = timeline == self.created or (self._was_alone and timeline.reason == FORCED)
+        return self._is_forced and not is_new
+
+    def _is_before_own(self, timeline: Timeline) -> bool:
+        """Return whether a timeline is older than the timeline that this member last used.
+
+        The cluster has abandoned such a timeline, so there is no need to wait for another member to extend
+        it.
+        """
+        place = self._backlog.notes.place
+        return place is not None and timeline.created_ns < place.created_ns
+
+    def _wait_for_claims(self) -> None:
+        """Raise ClaimPending for a while if another member is about to create the timeline."""
+        now, before = self._member.clock(), self._claims_seen_at
+        self._claims_seen_at = {one: before.get(one, now) for one in self._claims if one != self._claim}
+        is_alone = len(self._member.state.membership.members) == 1
+        if not is_alone and any(now - since < CLAIM_WAIT_S for since in self._claims_seen_at.values()):
+            raise ClaimPending
+
+    def _wait_for_others(self, ends: list[int]) -> None:
+        """Raise NotReady for a while if there are timelines that this member cannot compare with its log.
+
+        A member that joined from a snapshot has none of their entries. If one of the timelines belongs to its
+        cluster, a peer will soon archive an entry that this member also has.
+
+        Args:
+            ends: the last indexes of these timelines.
+        """
+        member = self._member
+        if not ends or len(member.state.membership.members) == 1:
+            return
+        now = member.clock()
+        earlier, same_since, since = self._uncertain or (ends, now, now)
+        self._uncertain = ends, same_since if ends == earlier else now, since
+        limit_s = UNCERTAIN_INTERVALS * self._environment.interval_s + member.request_timeout_s
+        if now - self._uncertain[1] < limit_s and now - since < MOVING_FACTOR * limit_s:
+            member.background.publishing.propose(lambda _: None)  # in case the cluster is idle
+            raise NotReady
+
+    def _report_lost(self, timeline_id: str) -> None:
+        if self._lost_id != timeline_id:
+            self._lost_id = timeline_id
+            self._report.timeline_missing(timeline_id)
+
+    async def _create(self, listing: Listing, start: End | None) -> None:
+        """Create the timeline if this member holds the claim or has no peers. Otherwise create the claim."""
+        environment, member = self._environment, self._member
+        await self.probe()
+        # A request that failed may still take effect, so a retry uses the same timeline.
+        if self.created is None or not self._is_creating:
+            await self._inherit_retention(listing.all)
+            self.created, self._is_creating = self._new_timeline(listing, start), True
+        timeline = self.created
+        if self._claim not in listing.claims and len(member.state.membership.members) > 1:
+            timeline = self._claim = Timeline(
+                id=listing.free_id,
+                cluster_id=member.cluster_id,
+                created_ns=timeline.created_ns,
+                reason=CLAIM,
+                parent=timeline.id,
+            )
+        await in_thread(environment.worker, partial(environment.archive.create_timeline, timeline))
+
+    async def _inherit_retention(self, timelines: list[Timeline]) -> None:
+        """Adopt the retention of the archive's latest timeline, which the new one succeeds."""
+        environment = self._environment
+        if timelines and not self._member.config.is_set("backup-retention"):
+            latest = Survey.of_new(max(timelines, key=lambda one: one.created_ns))
+            job = partial(look, environment.archive, latest, lists=True)
+            if (found := await in_thread(environment.worker, job)) is not None:
+                self._backlog.notes.inherit_retention(found.retention_s)
+
+    def _new_timeline(self, listing: Listing, start: End | None) -> Timeline:
+        platform, member, backlog = self._environment.platform, self._member, self._backlog
+        if start is None:
+            mark = backlog.last_mark
+            term = member.node.term_at(mark.index)
+            if term is None:
+                raise NotReady
+            start = End(mark.index, term, mark.revision, backlog.anchor())
+        place, origin = backlog.notes.place, backlog.notes.origin
+        parent, parent_index = (place.timeline_id, place.archived_index) if place else origin or ("", 0)
+        if self._is_forced:
+            reason = FORCED
+        elif self._lost_id:
+            reason = LOST
+        elif origin is not None and place is None:
+            reason = RESTORED
+        else:
+            reason = DIFFERENT if listing.own else FIRST
+        return Timeline(
+            id=names.random_id(platform.randrange(1 << 64)),
+            cluster_id=member.cluster_id,
+            created_ns=platform.unix_ns(),
+            reason=reason,
+            parent=parent,
+            parent_index=parent_index,
+            start_index=start.index,
+            start_term=start.term,
+            start_revision=start.revision,
+            anchor=start.anchor,
+        )
+
+
+def _delete(archive: Archive, claims: list[Timeline]) -> None:
+    for claim in claims:
+        with suppress(BackupError):
+            if archive.read_timeline(claim.id) == claim:
+                archive.store.delete(names.timeline_name(claim.id))

@@ -1,0 +1,156 @@
+"""A store in a directory. The files that it creates are readable only by their owner."""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.foundation import fsync
+from etcdpy.operations.backup.errors import MissingError, StoreError, UnavailableError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+# A file that is being written is named NAME + this marker + a random number.
+TEMPORARY_MARK: Final = ".tmp-"
+_ABSENT: Final = (FileNotFoundError, NotADirectoryError)
+# Errors that a network file system reports while its server is unavailable.
+_TRANSIENT: Final = (errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EAGAIN, errno.ENOTCONN, errno.EHOSTDOWN)
+
+
+class DirectoryStore:
+    """`Store` on a file system with hard links. Making a link is atomic, and fails if its name exists."""
+
+    is_remote = False
+
+    def __init__(self, root: Path, url: str = "") -> None:
+        self._root = root.absolute()
+        self.url = url or self._root.as_uri()
+
+    def create(self, name: str, data: bytes) -> bool:
+        path = self._root / name
+        upload = self.upload(f"{name}{TEMPORARY_MARK}{os.urandom(8).hex()}")
+        with _explained("write", path):
+            try:
+                upload.write(data)
+                upload.sync()
+                is_new = _link(upload.path, path)
+            finally:
+                upload.abort()
+            # Fsync even if the name already existed: its writer may have crashed before doing so.
+            fsync.sync_name(path)
+        return is_new
+
+    def upload(self, name: str) -> _FileUpload:
+        path = self._root / name
+        with _explained("write", path):
+            _make_directory(path.parent)
+            return _FileUpload(path)
+
+    def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        path = self._root / name
+        with _explained("read", path):
+            try:
+                with path.open("rb") as file:
+                    file.seek(start)
+                    # `read` allocates the requested length, which is usually far above the file's size.
+                    rest = max(os.fstat(file.fileno()).st_size - start, 0)
+                    return file.read(rest if length is None else min(length, rest))
+            except (*_ABSENT, IsADirectoryError):
+                raise MissingError(name) from None
+
+    def files(self, folder: str, after: str = "") -> Iterator[str]:
+        return (one.name for one in self._entries(self._root / folder) if one.name > after)
+
+    def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
+        with _explained("list", self._root / folder):
+            for one in self._entries(self._root / folder):
+                with suppress(FileNotFoundError):  # it was deleted after the listing
+                    if one.name > after:
+                        yield one.name, one.stat().st_size
+
+    def folders(self) -> list[str]:
+        with _explained("list", self._root):
+            return [one.name for one in self._entries(self._root) if one.is_dir()]
+
+    def delete(self, name: str) -> None:
+        path = self._root / name
+        with _explained("delete", path), suppress(*_ABSENT):
+            path.unlink()
+            # Pruning relies on the order of its deletions.
+            fsync.sync_name(path)
+            if path.parent.parent == self._root:
+                with suppress(OSError):  # as in a bucket, an empty folder must not count as a timeline
+                    path.parent.rmdir()
+
+    def _entries(self, directory: Path) -> Iterator[os.DirEntry[str]]:
+        with _explained("list", directory), suppress(FileNotFoundError), os.scandir(directory) as entries:
+            yield from entries
+
+
+class _FileUpload:
+    """`Upload` into a new file."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._file = open(path, "xb", buffering=0, opener=lambda name, flags: os.open(name, flags, 0o600))  # noqa: SIM115
+        self._unsynced_bytes = 0
+
+    def write(self, data: bytes) -> None:
+        with _explained("write", self.path):
+            rest = memoryview(data)
+            while rest:
+                rest = rest[self._file.write(rest) :]
+            # Fsync in pieces, so that a write-ahead log on the same disk never waits for the whole file.
+            self._unsynced_bytes += len(data)
+            if self._unsynced_bytes >= fsync.PIECE_BYTES:
+                self.sync()
+
+    def sync(self) -> None:
+        fsync.sync_data(self._file.fileno())
+        self._unsynced_bytes = 0
+
+    def finish(self) -> None:
+        with _explained("write", self.path):
+            self.sync()
+            self._file.close()
+            fsync.sync_name(self.path)
+
+    def abort(self) -> None:
+        with suppress(OSError):
+            self._file.close()
+        with suppress(OSError):
+            self.path.unlink()
+
+
+def _link(source: Path, target: Path) -> bool:
+    try:
+        os.link(source, target)
+    except FileExistsError:
+        return False
+    except OSError as error:
+        if error.errno in (errno.EPERM, errno.ENOSYS, *fsync.UNSUPPORTED):
+            raise StoreError(f"cannot write {target}: its file system has no hard links") from error
+        raise
+    return True
+
+
+def _make_directory(path: Path) -> None:
+    if not path.is_dir():
+        _make_directory(path.parent)
+        if path.exists() and not path.is_dir():
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
+        path.mkdir(mode=0o700, exist_ok=True)
+        fsync.sync_name(path)
+
+
+@contextmanager
+def _explained(action: str, path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        kind = UnavailableError if error.errno in _TRANSIENT else StoreError
+        raise kind(f"cannot {action} {path}: {(error.strerror or str(error)).lower()}") from error

@@ -1,0 +1,84 @@
+"""The moment to which an archive is replayed, and the choice of the files for it.
+
+Many entries do not raise the revision: lease grants, user changes and compactions. The state *at revision N*
+is the state right after the entry that created N, so it does not depend on what is archived later. An index
+can also select a moment between two revisions.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING
+
+from etcdpy.foundation.text_input import unwrap
+from etcdpy.operations.backup.catalog import Choice
+from etcdpy.operations.backup.errors import NotRestorableError, SettingError
+
+if TYPE_CHECKING:
+    from etcdpy.operations.backup.catalog import TimelineCatalog
+
+__all__ = ["Moment", "choose_files", "parse_time"]
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """A revision, a time or an index; by default the newest state.
+
+    If both an index and a revision are given, the state at the index must have that revision.
+    """
+
+    revision: int | None = None
+    time_ns: int | None = None
+    index: int | None = None
+
+
+def parse_time(text: str) -> int:
+    """Parse an RFC 3339 time into Unix nanoseconds. Raises SettingError, also if the zone is missing."""
+    example = "such as 2026-01-31T14:05:00Z or 2026-01-31T15:05:00+01:00"
+    plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", unwrap(text).upper())  # as Go prints it
+    plain = re.sub(r" *(UTC|GMT)$", "Z", plain)
+    plain = re.sub(r" +(?=[+-]\d\d:?\d\d$)", "", plain)
+    # `fromisoformat` reads 14.30 and 14:30.5 as fractions of a second.
+    if re.search(r"[.,]", re.sub(r"(?<=\d\d:\d\d:\d\d)[.,]|(?<=[T ]\d{6})[.,]", "", plain, count=1)):
+        raise SettingError(f"{text!r} is not a time {example}: only seconds may have a fraction")
+    try:
+        moment = datetime.fromisoformat(plain)
+    except ValueError:
+        raise SettingError(f"{text!r} is not a time {example}") from None
+    if moment.tzinfo is None:
+        raise SettingError(f"the time {text!r} needs a time of day with a zone, {example}")
+    if not 1970 <= moment.year < 9999:  # later error messages must be able to format the time
+        raise SettingError(f"{text!r} is not a time {example}")
+    nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops them
+    microseconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)
+    return 1000 * microseconds + (int(nanoseconds[1].ljust(3, "0")) if nanoseconds else 0)
+
+
+def choose_files(timeline: TimelineCatalog, moment: Moment) -> Choice:
+    """Return the base and the end of the log for a moment. Raises NotRestorableError."""
+    if moment.index is not None:
+        return _choose_index(timeline, moment.index, moment.revision or 0)
+    if moment.revision is not None:
+        return _choose_revision(timeline, moment.revision)
+    return timeline.choose(time_ns=moment.time_ns)
+
+
+def _choose_revision(timeline: TimelineCatalog, revision: int) -> Choice:
+    """Prefer a base before the revision, because a base at that revision may include later entries."""
+    with suppress(NotRestorableError):
+        before = timeline.choose(revision=revision - 1)
+        header = timeline.covering(before.last_index)
+        if header is not None and header.revision_after >= revision:
+            return Choice(before.base, revision, header.last_index)
+    base = next((one for one in timeline.bases if one.revision == revision), None)
+    return timeline.choose(revision=revision) if base is None else Choice(base, revision, base.index)
+
+
+def _choose_index(timeline: TimelineCatalog, index: int, revision: int) -> Choice:
+    base = next((one for one in reversed(timeline.bases) if one.index <= index), None)
+    if base is None or (base.index < index and timeline.covering(index) is None):
+        raise NotRestorableError(f"the entry with index {index} cannot be restored\n{timeline.describe()}")
+    return Choice(base, revision, index)

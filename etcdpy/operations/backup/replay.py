@@ -1,0 +1,165 @@
+"""Rebuilds the state of a cluster at a given moment from a base and the archived entries after it."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.backup.applying import NO_LIMIT, Replayer
+from etcdpy.operations.backup.bases import no_progress, opened_base
+from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
+from etcdpy.operations.backup.moments import choose_files
+from etcdpy.operations.backup.workspace import workspace
+from etcdpy.server.errors import UnreadableEntry
+from etcdpy.storage.backend import BackendError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from etcdpy.operations.backup.bases import ShowProgress
+    from etcdpy.operations.backup.catalog import Choice, TimelineCatalog
+    from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
+    from etcdpy.operations.backup.moments import Moment
+    from etcdpy.raft.messages import Entry
+    from etcdpy.server.state import State
+    from etcdpy.state.mvcc import Store
+
+__all__ = ["Replay", "apply_segment", "explained_failures", "replayed"]
+
+
+@dataclass(frozen=True, slots=True)
+class Replay:
+    """The state at a moment. `timeline.problems` lists damaged files that the replay did not need.
+
+    Attributes:
+        directory: holds the database, and is removed with all its contents afterwards.
+        mark: gives the time of the moment. Not every entry has a mark, so it may belong to a later entry.
+        time_warnings: reasons why this may not be the requested state.
+    """
+
+    state: State
+    timeline: TimelineCatalog
+    directory: Path
+    base: BaseManifest
+    mark: Mark
+    time_warnings: tuple[str, ...]
+
+    @property
+    def store(self) -> Store:
+        return self.state.store
+
+    @property
+    def revision(self) -> int:
+        return self.state.store.revision
+
+    @property
+    def index(self) -> int:
+        return self.state.backend.consistent_index
+
+
+@contextmanager
+def replayed(
+    timeline: TimelineCatalog,
+    moment: Moment,
+    *,
+    parent: Path | None = None,
+    progress: ShowProgress = no_progress,
+) -> Iterator[Replay]:
+    """Yield the state at a moment. If a base is damaged, start from an older one.
+
+    Args:
+        timeline: from `Catalog(archive).choose_timeline(...)`.
+        parent: where the temporary directory is created; see `workspace`.
+
+    Raises:
+        BackupError: the moment cannot be restored. The message says why, and lists what is restorable.
+    """
+    choice = choose_files(timeline, moment)
+    replay: Replay | None = None
+    with ExitStack() as stack:
+        with explained_failures(parent):
+            directory = stack.enter_context(workspace(parent))
+            while replay is None:
+                try:
+                    replay = stack.enter_context(_attempt(timeline, moment, choice, directory, progress))
+                except WrongKeyError as error:
+                    raise WrongKeyError(f"{error}\nwith the right keys, {timeline.describe()}") from error
+                except DamagedError as error:
+                    choice = _choose_without(error, timeline, moment, choice)
+        yield replay
+
+
+def apply_segment(
+    replayer: Replayer, header: SegmentHeader, entries: list[Entry], revision_max: int = NO_LIMIT
+) -> Mark:
+    """Apply entries of a segment. Return the first mark at or after the last applied entry.
+
+    Raises:
+        DamagedError: an entry cannot be applied, or the resulting revision differs from the recorded one.
+    """
+    state = replayer.state
+    state.lessor.ttl_min_s = header.lease_ttl_min_s
+    origin = f"It was written by etcdpy {header.release}"
+    try:
+        replayer.apply(entries, revision_max=revision_max)
+    except UnreadableEntry as error:
+        raise DamagedError(header.name, f"has an entry that this release cannot read. {origin}") from error
+    index, revision = state.backend.consistent_index, state.store.revision
+    mark = next(one for one in header.marks if one.index >= index)
+    if revision > mark.revision or (revision < mark.revision and mark.index == index):
+        problem = f"gives revision {revision} in a replay, but the member had {mark.revision}. {origin}"
+        raise DamagedError(header.name, problem)
+    return mark
+
+
+@contextmanager
+def explained_failures(parent: Path | None) -> Iterator[None]:
+    """Convert errors in writing the temporary files in `parent`, and lack of memory, to BackupError."""
+    try:
+        yield
+    except (OSError, BackendError) as error:
+        reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
+        place = (
+            f" in {parent}: {reason}" if parent else f": {reason}. Set TMPDIR to a directory with more space"
+        )
+        raise BackupError(f"cannot write the temporary files of the replay{place}") from error
+    except MemoryError:
+        raise BackupError("there is not enough memory to read the archive") from None
+
+
+@contextmanager
+def _attempt(
+    timeline: TimelineCatalog, moment: Moment, choice: Choice, directory: Path, progress: ShowProgress
+) -> Iterator[Replay]:
+    base, mark = choice.base, choice.base.mark
+    revision_max = NO_LIMIT if moment.index or moment.revision is None else moment.revision
+    with opened_base(timeline.archive, base, directory, progress) as state:
+        with progress("Replaying the log", choice.last_index - base.index, in_bytes=False) as shown:
+            replayer = Replayer(state)
+            for header, entries in timeline.entries(base.index, choice.last_index):
+                mark = apply_segment(replayer, header, entries, revision_max)
+                shown.advance(len(entries))
+            replayer.finish()
+        if choice.revision and state.store.revision != choice.revision:
+            raise NotRestorableError(
+                f"the entry with index {choice.last_index} has revision {state.store.revision}, "
+                f"not {choice.revision}\n{timeline.describe()}"
+            )
+        warnings = (*choice.time_warnings(), *timeline.mixing_warnings())
+        yield Replay(state, timeline, directory, base, choice.mark or mark, warnings)
+
+
+def _choose_without(error: DamagedError, timeline: TimelineCatalog, moment: Moment, failed: Choice) -> Choice:
+    """Choose files for the same moment that avoid a damaged file, or raise NotRestorableError."""
+    is_repeated = error.name in timeline.problems
+    timeline.exclude(error)
+    try:
+        choice = choose_files(timeline, moment)
+    except NotRestorableError:
+        choice = None
+    # A restore by time must not silently fall back to an earlier moment.
+    if choice is None or is_repeated or (failed.mark is not None and choice.last_index != failed.last_index):
+        raise NotRestorableError(f"{error}\n{timeline.describe()}") from error
+    return choice

@@ -1,0 +1,105 @@
+"""Pruning: deletes the files of a timeline that are not needed to restore the retention period."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.catalog import TimelineCatalog
+from etcdpy.operations.backup.errors import NewerFormatError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from etcdpy.operations.backup.archive import Archive
+    from etcdpy.operations.backup.format import BaseManifest
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The retention period: the `length_ns` before `now_ns`. Every moment in it must stay restorable.
+
+    A clock that is far ahead would make all files look old, and in the archive it looks the same as a long
+    idle period. The age of a base is therefore the sum of the intervals between successive bases up to now,
+    each capped at `pause_ns_max`. With correct clocks this never exceeds the real age, and each forward jump
+    of a clock adds at most `pause_ns_max`.
+    """
+
+    now_ns: int
+    length_ns: int
+    pause_ns_max: int
+
+    def first_needed(self, bases: Sequence[BaseManifest]) -> BaseManifest | None:
+        """Return the newest of `bases`, which are sorted by index, that is older than the retention."""
+        # Clamp the times, so that they never decrease and none is in the future.
+        times = accumulate((min(base.time_ns, self.now_ns) for base in bases), max)
+        age_ns, later_ns = 0, self.now_ns
+        for base, time_ns in reversed(list(zip(bases, times, strict=True))):
+            age_ns += min(later_ns - time_ns, self.pause_ns_max)
+            if age_ns >= self.length_ns:
+                return base
+            later_ns = time_ns
+        return None
+
+    def is_final(self, newest: BaseManifest) -> bool:
+        """Return whether `first_needed` stays the same until there is another base."""
+        return self.now_ns - newest.time_ns >= min(self.length_ns, self.pause_ns_max)
+
+
+def prune(
+    archive: Archive, timeline_id: str, retention: Retention, should_stop: Callable[[], bool] = lambda: False
+) -> int:
+    """Delete the files that the retention period does not need. Return the number of deleted files.
+
+    The newest base from before the period is kept, with all later files. That base is read and verified
+    first, because it replaces everything that is deleted. Pruning is safe to interrupt at any point, and two
+    members may prune concurrently.
+
+    Raises:
+        DamagedError: that base is damaged. Nothing was deleted; a later base will take its place.
+        NewerFormatError: a newer release has written to the timeline. Nothing was deleted.
+    """
+    catalog = TimelineCatalog(archive, timeline_id)
+    base = retention.first_needed(catalog.bases)
+    if base is None:
+        return 0
+    deleted = 0
+    for name in _files_before(catalog, base):
+        if not deleted:
+            _check_replacement(catalog, base)
+        if should_stop():
+            break
+        archive.store.delete(name)
+        deleted += 1
+    return deleted
+
+
+def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
+    catalog.last_header()
+    for error in catalog.problems.values():
+        if isinstance(error, NewerFormatError):
+            raise error
+    catalog.archive.check_base(base)
+
+
+def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]:
+    """Yield the files that a base replaces. Manifests come first, so that none refers to a deleted file."""
+    store = catalog.archive.store
+    bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
+    listed = sorted(store.files(bases))
+    for pattern in (names.MANIFEST, names.BASE_FILE, names.TEMPORARY):
+        for found in filter(None, map(pattern.fullmatch, listed)):
+            if int(found[1]) < base.index:
+                yield f"{bases}/{found[0]}"
+    # Also keep the last segment that begins at or before the base. It has the marks around the base, and in
+    # an idle cluster it is the end of the log, which members compare with their own log.
+    first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
+    if (needed := catalog.covering(base.index + 1)) is not None:
+        first_kept = min(first_kept, needed.first_index)
+    for index in sorted(index for index in catalog.archive.segment_indexes(catalog.id) if index < first_kept):
+        yield names.segment_name(catalog.id, index)
+    for found in list(filter(None, map(names.TEMPORARY.fullmatch, store.files(log)))):
+        if int(found[1]) < first_kept:
+            yield f"{log}/{found[0]}"

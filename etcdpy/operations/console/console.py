@@ -1,0 +1,196 @@
+"""Handles requests under `/console/`: static files, and API calls that the JSON gateway does not offer."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
+from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
+from etcdpy.api.rpc.grpc.permissions import check_read, token_of, user_info
+from etcdpy.api.rpc.http.access import HttpAccess
+from etcdpy.api.rpc.http.gateway import client_of, metadata_of, rpc_error_response
+from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.responses import JSON, method_not_allowed, not_found, redirect
+from etcdpy.operations.console.activity import INTERVAL_S, Activity
+from etcdpy.operations.console.findings import Findings
+from etcdpy.operations.console.member_calls import MemberCalls
+from etcdpy.operations.console.pages import find_page
+from etcdpy.operations.console.usage import scan_usage
+from etcdpy.state.cluster.urls import is_loopback
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.port.listeners import Listeners
+    from etcdpy.config.settings import Config
+    from etcdpy.foundation.metrics import Family
+    from etcdpy.net.http1.messages import Handler, Request
+
+PREFIX: Final = "/console/"
+BODY_BYTES_MAX = 1 << 20
+VERSIONS_PER_PAGE = 50
+_MEMBERS: Final = "members/"
+# A sentinel that is larger than any revision.
+_NO_REVISION: Final = (1 << 63) - 1
+
+
+class Console:
+    """The console of one member.
+
+    Args:
+        unix_ns: wall-clock time.
+        families: the metrics of the member.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        member: MemberView,
+        unix_ns: Callable[[], int],
+        families: Callable[[], Iterable[Family]] = tuple,
+    ) -> None:
+        self._activity = Activity(member, unix_ns)
+        self._findings = Findings(config, member, families)
+        self._member = member
+        self._member_calls = MemberCalls(config, member)
+        self._access = HttpAccess(config, member)
+        self._serves_other_machines = config.enable_console
+        self._backpressure = UNLIMITED
+
+    def start(self, listeners: Listeners) -> None:
+        """Start sampling the member's activity. Sampling stops when the listeners stop."""
+        self._backpressure = listeners.port.backpressure
+        listeners.every(INTERVAL_S, self._activity.sample)
+
+    async def stop(self) -> None:
+        """Close the connections to other members."""
+        await self._findings.close()
+        await self._member_calls.close()
+
+    def routes(self) -> dict[str, Handler]:
+        """Return the HTTP endpoints of the console."""
+        return {PREFIX: self._handle, "/": self._redirect_browser}
+
+    async def _redirect_browser(self, request: Request) -> Response:
+        """Redirect browsers from `/` to the console."""
+        is_browser = request.method == "GET" and "text/html" in request.headers.get("accept", "")
+        if is_browser and self._serves(request):
+            return redirect(request, PREFIX)
+        return not_found()
+
+    async def _handle(self, request: Request) -> Response:
+        """Serve a static file for GET, or run an API call for POST."""
+        if not self._serves(request):
+            return not_found()
+        # Drop the CORS headers: --cors applies to the JSON gateway, not to the console.
+        request.extra_headers = {}
+        name = request.path.removeprefix(PREFIX)
+        if request.method in ("GET", "HEAD"):
+            return self._check_name(request) or find_page(name)
+        if request.method != "POST":
+            return method_not_allowed("GET, POST")
+        refusal = self._check_origin(request)
+        if refusal is not None:
+            return refusal
+        body = await request.body.read(BODY_BYTES_MAX)
+        client = client_of(request, self._backpressure)
+        call = GatewayCall(request.path, metadata_of(request.headers), request.remote, None, client)
+        try:
+            return await self._call(request, call, name, body)
+        except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
+            return rpc_error_response(to_rpc_error(error))
+        finally:
+            call.release()
+
+    def _serves(self, request: Request) -> bool:
+        """Return whether the console is enabled for this client. Unix socket clients count as local."""
+        return self._serves_other_machines or not request.remote or is_loopback(request.remote)
+
+    def _check_name(self, request: Request) -> Response | None:
+        """Reject a loopback request whose Host header names another site (DNS rebinding)."""
+        if not is_loopback(request.remote):
+            return None
+        return self._access.check_page(
+            request, f"{'https' if request.is_secure else 'http'}://{request.host}"
+        )
+
+    def _check_origin(self, request: Request) -> Response | None:
+        """Reject cross-origin requests from other sites. Only browsers send an Origin header."""
+        origin = request.headers.get("origin")
+        if origin is None or origin.partition("://")[2] == request.host:
+            return None
+        return self._access.check_page(request, origin)
+
+    async def _call(self, request: Request, call: GatewayCall, name: str, body: bytes) -> Response:
+        """Run a console API call with the permissions of the request's token."""
+        if name.startswith(_MEMBERS):
+            # The target member checks permissions. Require a login here, to hide which members exist and are
+            # up.
+            if self._member.state.auth.is_enabled:
+                user_info(self._member, call)
+            member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
+            return await self._member_calls.forward(member_id, method, body, token_of(call))
+        if name == "activity":
+            response = self._show_activity(call)
+        elif name == "findings":
+            response = await self._show_findings(call)
+        elif name == "versions":
+            response = self._list_versions(call, *_parse_versions_request(body))
+        elif name == "usage":
+            response = await scan_usage(self._member, request, call, body)
+        else:
+            raise RpcError(Code.NOT_FOUND, "Not Found")
+        return Response(200, json.dumps(response), JSON)
+
+    def _show_activity(self, call: Call) -> dict[str, object]:
+        """Return the recent activity samples. Any authenticated user may read them."""
+        if self._member.state.auth.is_enabled:
+            user_info(self._member, call)
+        return {"samples": list(self._activity.samples)}
+
+    async def _show_findings(self, call: Call) -> dict[str, object]:
+        """Return the `etcdpyctl doctor` report. Like status and metrics, it is open to every user."""
+        if not self._member.state.auth.is_enabled:
+            return await self._findings.report(None)
+        user_info(self._member, call)
+        return await self._findings.report(token_of(call))
+
+    def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
+        """Return one page of a key's versions, newest first. Pass `next` as `before` to get the next page.
+
+        Each version can be read at its `revision`, which after a compaction may be later than its
+        `mod_revision`.
+        """
+        if self._member.state.auth.is_enabled:
+            check_read(self._member, call, key)
+        versions = self._member.state.store.versions(key, before, VERSIONS_PER_PAGE)
+        return {
+            "versions": [
+                {
+                    "revision": str(revision),
+                    "mod_revision": str(revision if meta is None else meta.mod_revision),
+                    "version": "0" if meta is None else str(meta.version),
+                }
+                for revision, meta in versions
+            ],
+            "next": str(versions[-1][0]) if len(versions) == VERSIONS_PER_PAGE else "0",
+        }
+
+
+def _parse_versions_request(body: bytes) -> tuple[bytes, int]:
+    """Parse a `versions` request into the key and the exclusive upper bound on revisions.
+
+    Raises:
+        RpcError: the request is invalid.
+    """
+    try:
+        fields = json.loads(body)
+        key, before = b64decode(fields["key"], validate=True), int(fields.get("before", 0))
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+        raise RpcError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
+    return key, before if 0 < before < _NO_REVISION else _NO_REVISION

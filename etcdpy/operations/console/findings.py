@@ -1,0 +1,80 @@
+"""Runs the `etcdpyctl doctor` checks for the console's cluster page.
+
+The checks block, so they run in threads. The local member is read directly, because it may be unable to
+connect to its own advertised URL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.console.member_calls import client_tls
+from etcdpy.operations.doctor import threads
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.config.settings import Config
+    from etcdpy.foundation.metrics import Family
+    from etcdpy.operations.doctor.observations import Port
+
+STEP_S: Final = 2.0
+EXAMINATIONS_MAX: Final = 2
+# How long to cache the results of TLS probes without a client certificate. Members log every rejected probe.
+HANDSHAKES_S: Final = 60.0
+
+
+class Findings:
+    """Runs the doctor checks with the caller's token. Concurrent callers with the same token share a run.
+
+    Args:
+        families: returns the metrics of this member.
+    """
+
+    def __init__(self, config: Config, member: MemberView, families: Callable[[], Iterable[Family]]) -> None:
+        self._config = config
+        self._member = member
+        self._families = families
+        self._running: dict[str | None, asyncio.Task[dict[str, object]]] = {}
+        self._slots = asyncio.Semaphore(EXAMINATIONS_MAX)
+        self._ports: dict[str, Port | None] = {}
+        self._ports_since = -math.inf
+
+    async def report(self, token: str | None) -> dict[str, object]:
+        """Return the report as JSON."""
+        if token not in self._running:
+            self._running[token] = task = asyncio.create_task(self._run(token))
+            task.add_done_callback(lambda _: self._running.pop(token))
+        return await asyncio.shield(self._running[token])
+
+    async def close(self) -> None:
+        """Stop waiting for running checks. Their threads exit when their timeouts expire."""
+        tasks = list(self._running.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _run(self, token: str | None) -> dict[str, object]:
+        async with self._slots:
+            if time.monotonic() - self._ports_since > HANDSHAKES_S:
+                self._ports, self._ports_since = {}, time.monotonic()
+            return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
+
+    def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:
+        # Import lazily: these modules take about 0.2 s to load.
+        from etcdpy.client.settings import Settings
+        from etcdpy.operations.console.local_source import LocalSource
+        from etcdpy.operations.doctor.gathering import gather
+        from etcdpy.operations.doctor.report import report_json
+        from etcdpy.operations.doctor.rules import judge
+        from etcdpy.operations.doctor.sources import Access
+
+        local = LocalSource(self._config, self._member, self._families, loop, STEP_S)
+        tls = client_tls(self._config)
+        settings = Settings(endpoints=(local.url,), token=token, tls=tls, timeout=STEP_S, dial_timeout=STEP_S)
+        access = Access(settings, uses_certificate_user=False, ports=self._ports)
+        return report_json(judge(gather(access, local)))

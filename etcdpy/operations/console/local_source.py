@@ -1,0 +1,110 @@
+"""Lets the doctor checks, which run in another thread, read the local member through its event loop."""
+
+from __future__ import annotations
+
+from concurrent.futures import Future
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import grpc
+
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable
+from etcdpy.foundation.metrics import exposition
+from etcdpy.operations.doctor.certificates import certificates_in
+from etcdpy.operations.doctor.metrics import parse_metrics
+from etcdpy.operations.doctor.observations import ClockOffset, Contact, Port
+from etcdpy.operations.doctor.threads import complete
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Iterable
+
+    from google.protobuf.message import Message
+
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.client.rpcs import UnaryRpc
+    from etcdpy.config.settings import Config
+    from etcdpy.foundation.metrics import Family
+
+T = TypeVar("T")
+Request = TypeVar("Request", bound="Message")
+Response = TypeVar("Response", bound="Message")
+
+# Timeout for calls into the event loop, so that the thread exits if the loop has stopped.
+LOOP_WAIT_S: Final = 30.0
+
+
+class LocalSource:
+    """The doctor's `Source` for the local member. It does not check permissions; the caller must."""
+
+    def __init__(
+        self,
+        config: Config,
+        member: MemberView,
+        families: Callable[[], Iterable[Family]],
+        loop: asyncio.AbstractEventLoop,
+        timeout_s: float,
+    ) -> None:
+        self._config = config
+        self._member = member
+        self._families = families
+        self._loop = loop
+        self._timeout_s = timeout_s
+        # Use the most secure URL, because this URL determines which other members receive the token.
+        self.url: str = max(config.advertise_client_urls, key=lambda url: (url.is_secure, not url.is_local))
+
+    def connect(self) -> Contact:
+        """Return a `Contact` with the local member's status."""
+        return Contact(url=self.url, status=self._read(self._status))
+
+    def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
+        """Run a Status or MemberList RPC on the local member. Raises EtcdError."""
+        if not isinstance(request, pb.StatusRequest | pb.MemberListRequest):
+            raise EtcdError("the console's report is visible to all users, so it omits checks that need root")
+        if isinstance(request, pb.MemberListRequest) and request.linearizable:
+            self._confirm_read()
+        read: Callable[[], Message] = self._status if isinstance(request, pb.StatusRequest) else self._members
+        return rpc.response.FromString(self._read(read).SerializeToString())
+
+    def is_auth_enabled(self) -> bool:
+        """Return whether authentication is enabled."""
+        return self._read(lambda: self._member.state.auth.is_enabled)
+
+    def with_details(self, contact: Contact) -> Contact:
+        """Return `contact` with the member's metrics, clock offset and certificates added."""
+        metrics = parse_metrics(self._read(lambda: exposition(self._families())))
+        certificates = certificates_in(self._config.cert_file, self._config.trusted_ca_file)
+        needs_certificate = metrics.flags["client-cert-auth"] == "true"
+        port = Port(certificates=certificates, needs_certificate=needs_certificate) if certificates else None
+        return replace(contact, metrics=metrics, clock=ClockOffset(), port=port)
+
+    def with_exact_clock(self, contact: Contact) -> Contact:
+        """Return `contact` unchanged: the local member and the doctor share the same clock."""
+        return contact
+
+    def _status(self) -> pb.StatusResponse:
+        member = self._member
+        status = pb.StatusResponse.FromString(member.status())
+        status.header.cluster_id, status.header.member_id = member.cluster_id, member.member_id
+        status.header.revision = member.state.store.revision
+        return status
+
+    def _members(self) -> pb.MemberListResponse:
+        return pb.MemberListResponse(members=self._member.member_list())
+
+    def _confirm_read(self) -> None:
+        confirmed: Future[Exception | None] = Future()
+        self._read(lambda: self._member.confirm_read(confirmed.set_result))
+        try:
+            error = confirmed.result(self._timeout_s)
+        except TimeoutError:
+            raise DeadlineExceeded("", grpc.StatusCode.DEADLINE_EXCEEDED) from None
+        if error is not None:
+            raise Unavailable(str(error), grpc.StatusCode.UNAVAILABLE)
+
+    def _read(self, read: Callable[[], T]) -> T:
+        """Call a function on the event loop, and wait for its result."""
+        future: Future[T] = Future()
+        self._loop.call_soon_threadsafe(complete, future, read)
+        return future.result(LOOP_WAIT_S)

@@ -1,0 +1,133 @@
+"""Forwards console requests to other members, which the browser may be unable to reach.
+
+The requests are sent over gRPC, because a client URL may have no JSON gateway, and a gateway rejects most
+client certificates while authentication is enabled. The client library is imported lazily, because the import
+takes about 0.2 s.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from importlib import import_module
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK
+from etcdpy.api.rpc.http.gateway_json import decode, encode
+from etcdpy.net.http1.messages import Response
+from etcdpy.net.http1.responses import JSON
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.client import Tls
+    from etcdpy.client.async_transport import AsyncTransport
+    from etcdpy.config.settings import Config
+
+# Maps JSON gateway paths to RPC names in `etcdpy.client.rpcs`.
+METHODS: Final = {
+    "maintenance/status": "STATUS",
+    "maintenance/defragment": "DEFRAGMENT",
+    "maintenance/transfer-leadership": "MOVE_LEADER",
+}
+STATUS_S = 2.0
+# A generous timeout, because defragmenting a large database is slow.
+CALL_S = 600.0
+
+
+class _MayRepeat(RpcError):
+    """A URL is unavailable, and the RPC is safe to retry at the next URL: it was unsent or read-only."""
+
+
+class MemberCalls:
+    """Calls methods of the JSON gateway on other members, with the token of the caller."""
+
+    def __init__(self, config: Config, member: MemberView) -> None:
+        self._config = config
+        self._member = member
+        # Transports by client URL. They stay open, so that measured latency excludes connection setup.
+        self._transports: dict[str, AsyncTransport] = {}
+
+    async def close(self) -> None:
+        """Close all connections, which aborts their pending RPCs."""
+        while self._transports:
+            await self._transports.popitem()[1].close()
+
+    async def forward(self, member_id: str, method: str, body: bytes, token: str | None) -> Response:
+        """Forward a request to the member's first reachable client URL and return the response.
+
+        The `Server-Timing` response header holds the duration of the RPC.
+
+        Raises:
+            RpcError: the member or method does not exist, or the member is unreachable or rejects the RPC.
+        """
+        if method not in METHODS:
+            raise RpcError(Code.NOT_FOUND, "Not Found")
+        urls = next((one.clientURLs for one in self._member.member_list() if str(one.ID) == member_id), None)
+        if urls is None:
+            raise RpcError(Code.NOT_FOUND, "etcdserver: member not found")
+        await asyncio.to_thread(import_module, "etcdpy.client.async_transport")
+        reason = "the member has not published its client URLs"
+        for url in urls:
+            begin = time.perf_counter()
+            try:
+                text = await self._call(url, method, body, token)
+            except _MayRepeat as raised:
+                reason = raised.message
+                continue
+            took_ms = 1000 * (time.perf_counter() - begin)
+            return Response(200, text, JSON, {"Server-Timing": f"member;dur={took_ms:.1f}"})
+        raise RpcError(Code.UNAVAILABLE, reason)
+
+    async def _call(self, url: str, method: str, body: bytes, token: str | None) -> str:
+        """Send the RPC to `url` and return the response as JSON. Raises RpcError."""
+        import grpc
+
+        from etcdpy.client import EtcdError, rpcs
+        from etcdpy.client.errors import NotSent, error_from_rpc
+        from etcdpy.client.settings import Endpoint
+
+        rpc = getattr(rpcs, METHODS[method])
+        request = rpc.request()
+        decode(body, request)
+        # The gateway marker keeps the member from using our certificate's common name as the user.
+        metadata = ((GATEWAY_MARK, JSON), *(() if token is None else (("token", token),)))
+        timeout_s = STATUS_S if method == "maintenance/status" else CALL_S
+        transport = self._transport(url)
+        try:
+            return encode(await transport.send(Endpoint.parse(url), rpc, request, timeout_s, metadata))
+        except (grpc.RpcError, EtcdError) as raised:
+            error = raised.with_traceback(None) if isinstance(raised, EtcdError) else error_from_rpc(raised)
+        if error.code is grpc.StatusCode.UNAVAILABLE and self._transports.get(url) is transport:
+            # Drop the transport, so that the next RPC reconnects without backoff and reloads certificates.
+            del self._transports[url]
+            await transport.close()
+        # grpcio's connection errors are verbose; keep only the reason at the end.
+        text = error.text.rpartition(": ")[2] if "last error: " in error.text else error.text
+        if isinstance(error, NotSent) or (rpc.repeatable and error.code is grpc.StatusCode.UNAVAILABLE):
+            raise _MayRepeat(Code.UNAVAILABLE, text)
+        raise RpcError(Code(error.code.value[0]), text)
+
+    def _transport(self, url: str) -> AsyncTransport:
+        from etcdpy.client import Settings
+        from etcdpy.client.async_transport import AsyncTransport
+
+        if url not in self._transports:
+            tls = client_tls(self._config)
+            self._transports[url] = AsyncTransport(Settings(endpoints=(url,), tls=tls))
+        return self._transports[url]
+
+
+def client_tls(config: Config) -> Tls:
+    """Return the TLS settings that this member uses to connect to other members' client ports."""
+    from etcdpy.client.routes import TunneledTls
+
+    return TunneledTls(
+        # --trusted-ca-file is set only if clients need certificates, so fall back to the peer CA.
+        ca=config.trusted_ca_file or config.peer_trusted_ca_file or None,
+        cert=config.client_cert_file or config.cert_file or None,
+        key=config.client_key_file or config.key_file or None,
+        # --auto-tls certificates are self-signed and cannot be verified.
+        verify=bool(config.cert_file) or not config.auto_tls,
+        is_strict=config.strict_certificates,
+    )

@@ -1,0 +1,46 @@
+"""Exposes the Usage service to the console. etcd's JSON gateway has no route for this service."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.http.gateway import HALF_CLOSED_SECONDS
+from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
+from etcdpy.api.rpc.services.usage import Usage
+from etcdpy.proto.usage_pb2 import UsageRequest, UsageResponse
+from etcdpy.state.usage.json_report import report_json
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.http.gateway_call import GatewayCall
+    from etcdpy.net.http1.messages import Request
+
+
+async def scan_usage(
+    member: MemberView, request: Request, call: GatewayCall, body: bytes
+) -> dict[str, object]:
+    """Run a usage scan for a JSON UsageRequest and return the report. Raises RpcError.
+
+    The scan is cancelled if the browser disconnects.
+    """
+    message = UsageRequest()
+    try:
+        decode(body, message)
+    except MalformedJson as error:
+        raise RpcError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
+    loop = asyncio.get_running_loop()
+    request.on_half_close = lambda: loop.call_later(HALF_CLOSED_SECONDS, call.cancel)
+    try:
+        Usage(member).scan(call, message.SerializeToString())
+        while not call.closed:
+            await call.wait_for_output()
+    finally:
+        call.cancel()
+    if call.status.code is not Code.OK:
+        raise RpcError(call.status.code, call.status.message)
+    report = UsageResponse.FromString(call.take_messages()[-1]).report
+    endpoint = f"{'https' if request.is_secure else 'http'}://{request.host}"
+    user = ["--user=root"] if member.state.auth.is_enabled else []
+    return report_json(report, ["etcdpyctl", f"--endpoints={endpoint}", *user])

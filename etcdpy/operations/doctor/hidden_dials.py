@@ -1,0 +1,89 @@
+"""Finds working peer connections that etcd reports as lost.
+
+etcd has one "active" flag for both directions of a link. When a peer can no longer dial it, etcd clears the
+flag, although the streams that it has dialled itself still carry the peer's messages. Its own messages then
+travel as separate requests, but two followers exchange none until the next election, so the flag stays clear.
+
+Two counters together show that such a dial works. The peer keeps writing link heartbeats to the streams, and
+etcd's probes of the peer succeed. The heartbeats alone would prove nothing if packets are dropped silently.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from itertools import permutations
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor import threads
+
+if TYPE_CHECKING:
+    from etcdpy.operations.doctor.observations import Metrics
+    from etcdpy.operations.doctor.visits import Visit
+
+# Each stream carries a link heartbeat every 1.7 s.
+HEARTBEAT_WINDOW_S: Final = 2.0
+# etcd has two probers for each peer. Each records a round trip every 5 s while it fails, and every 30 s while
+# it succeeds. So healthy probers leave at least one of three such windows without a new record.
+PROBE_WINDOW_S: Final = 5.5
+PROBE_WINDOWS_MAX: Final = 3
+
+
+def add_hidden_dials(visits: list[Visit]) -> None:
+    """Add the working dials that etcd does not report to `connected_peers` in the visits' metrics.
+
+    This waits only if a member of etcd and a peer both report their link as lost.
+    """
+    after = {visit: visit.contact.metrics for visit in visits if visit.contact.metrics}
+    dials = [(one, peer) for one, peer in permutations(after, 2) if _may_be_hidden(after[one], after[peer])]
+    for window_s in (HEARTBEAT_WINDOW_S, *[PROBE_WINDOW_S] * PROBE_WINDOWS_MAX):
+        if not dials:
+            return
+        time.sleep(window_s)
+        before, ends = after, list({visit for dial in dials for visit in dial})
+        fetched = zip(ends, threads.map_at_once(_fetch_metrics, ends), strict=True)
+        after = {visit: metrics for visit, metrics in fetched if metrics}
+        pending = []
+        for one, peer in dials:
+            if one not in after or peer not in after:
+                continue
+            own_id, peer_id = one.contact.member_id, peer.contact.member_id
+            # etcd sets its flag again as soon as it sends a message to the peer.
+            if peer_id in after[one].connected_peers:
+                _add_peer(one, peer_id)
+            elif not _has_sent(before[peer], after[peer], own_id) or _has_sent(
+                before[one], after[one], peer_id
+            ):
+                continue  # there is no stream, or both ends still write to streams that lead nowhere
+            elif window_s == PROBE_WINDOW_S and _probes(before[one], peer_id) == _probes(after[one], peer_id):
+                _add_peer(one, peer_id)
+            else:
+                pending.append((one, peer))
+        dials = pending
+
+
+def _may_be_hidden(own: Metrics, peer: Metrics) -> bool:
+    is_reported = peer.member_id in own.connected_peers or own.member_id in peer.connected_peers
+    return not own.is_etcdpy and not is_reported and own.member_id in peer.sent_bytes
+
+
+def _fetch_metrics(visit: Visit) -> Metrics | None:
+    """Return the member's current metrics; None on failure, because stale counters would confirm a dial."""
+    assert visit.source is not None
+    metrics = visit.source.with_details(visit.contact).metrics
+    return None if metrics is visit.contact.metrics else metrics
+
+
+def _has_sent(before: Metrics, after: Metrics, peer_id: int) -> bool:
+    return after.sent_bytes.get(peer_id, 0) > before.sent_bytes.get(peer_id, 0)
+
+
+def _probes(metrics: Metrics, peer_id: int) -> int:
+    return metrics.round_trips[peer_id].count if peer_id in metrics.round_trips else 0
+
+
+def _add_peer(visit: Visit, peer_id: int) -> None:
+    metrics = visit.contact.metrics
+    assert metrics is not None
+    metrics = replace(metrics, connected_peers=metrics.connected_peers | {peer_id})
+    visit.contact = replace(visit.contact, metrics=metrics)

@@ -1,0 +1,138 @@
+"""Parses the values that doctor's rules need from a member's `/metrics` and `/debug/vars`."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.observations import Backup, Durations, Metrics, Volume
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    Series = list[tuple[dict[str, str], float]]
+
+# Flags that should have the same value on all members. The quota should too, but is read separately.
+SHARED_FLAGS: Final = (
+    *("election-timeout", "heartbeat-interval", "pre-vote", "strict-reconfig-check", "max-learners"),
+    *("auto-compaction-mode", "auto-compaction-retention", "max-request-bytes", "max-txn-ops", "auth-token"),
+)
+# The flags that the rules use. All other flags are dropped immediately, because they may contain secrets.
+FLAGS: Final = (
+    *SHARED_FLAGS,
+    *("listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"),
+    *("client-cert-auth", "peer-client-cert-auth", "force-new-cluster"),
+)
+_LOG_SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
+_COMMITS: Final = "etcd_disk_backend_commit_duration_seconds"
+_ROUND_TRIPS: Final = "etcd_network_peer_round_trip_time_seconds"
+_SENT_BYTES: Final = "etcd_network_peer_sent_bytes_total"
+_WRITABLE_BYTES: Final = "etcdpy_volume_writable_bytes"
+_UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
+_SERIES: Final = re.compile(
+    rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
+    rf"|{_SENT_BYTES}|process_start_time_seconds|etcdpy_)\w*+)"
+    r"(?:\{(.*)\})? (\S+)$",
+    re.MULTILINE,
+)
+_LABEL: Final = re.compile(r'\b(\w+)="([^"]*)"')
+
+
+def parse_metrics(text: str) -> Metrics:
+    """Parse Prometheus' text format. Raises ValueError if the metrics do not come from a member."""
+    series: defaultdict[str, Series] = defaultdict(list)
+    for name, labels, number in _SERIES.findall(text):
+        if math.isfinite(float(number)):
+            series[name].append((dict(_LABEL.findall(labels)), float(number)))
+
+    def value(name: str) -> float:
+        return series[name][0][1] if series[name] else 0.0
+
+    def labels_of(name: str) -> dict[str, str]:
+        return series[name][0][0] if series[name] else {}
+
+    def durations(name: str, to: str | None = None) -> Durations:
+        buckets = [(one, count) for one, count in series[f"{name}_bucket"] if one.get("To") == to]
+        return Durations(
+            tuple(sorted((float(one.get("le", "")), int(count)) for one, count in buckets)),
+            sum(seconds for one, seconds in series[f"{name}_sum"] if one.get("To") == to),
+        )
+
+    if "server_id" not in labels_of("etcd_server_id"):
+        raise ValueError("they are not those of a member")
+    peers = {one.get("To", "") for one, _ in series[f"{_ROUND_TRIPS}_sum"]}
+    backup = Backup(
+        unarchived_age_s=value(_UNARCHIVED_AGE),
+        archived_revision=int(value("etcdpy_backup_archived_revision")),
+        is_uploader=value("etcdpy_backup_uploader") > 0,
+        gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
+        pruning_failures=int(value("etcdpy_backup_pruning_failures")),
+        is_damaged=value("etcdpy_backup_damaged") > 0,
+        damage_found_at=value("etcdpy_backup_last_damage_timestamp_seconds") or None,
+        checked_at=value("etcdpy_backup_last_check_timestamp_seconds") or None,
+        read_at=value("etcdpy_backup_last_full_read_timestamp_seconds") or None,
+    )
+    sizes = {one.get("volume", ""): int(size) for one, size in series["etcdpy_volume_size_bytes"]}
+    available = {one.get("volume", ""): int(free) for one, free in series["etcdpy_volume_available_bytes"]}
+    return Metrics(
+        member_id=int(labels_of("etcd_server_id")["server_id"], 16),
+        is_etcdpy="Python" in labels_of("etcd_server_go_version").get("server_go_version", ""),
+        has_leader=value("etcd_server_has_leader") > 0,
+        started_at=value("process_start_time_seconds") or None,
+        leader_changes=int(value("etcd_server_leader_changes_seen_total")),
+        quota_bytes=int(value("etcd_server_quota_backend_bytes")),
+        keys=int(value("etcd_debugging_mvcc_keys_total")),
+        compact_revision=int(value("etcd_debugging_mvcc_compact_revision")),
+        compacted_at=value("etcd_debugging_mvcc_db_compaction_last"),
+        log_syncs=durations(_LOG_SYNCS),
+        commits=durations(_COMMITS),
+        round_trips={int(peer, 16): durations(_ROUND_TRIPS, peer) for peer in peers},
+        connected_peers=frozenset(
+            int(one.get("Remote", ""), 16) for one, count in series["etcd_network_active_peers"] if count > 0
+        ),
+        foreign_peers=frozenset(
+            int(one.get("Remote", ""), 16) for one, _ in series["etcdpy_history_mismatch"]
+        ),
+        sent_bytes={int(one.get("To", ""), 16): int(count) for one, count in series[_SENT_BYTES]},
+        history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
+        volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
+        writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
+        flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
+        slowed_clients=int(value("etcdpy_clients_slowed")),
+        lost_backup_flags=tuple(
+            one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
+        ),
+        backup=backup if series[_UNARCHIVED_AGE] else None,
+    )
+
+
+def parse_command_line(variables: str) -> dict[str, str]:
+    """Return the `FLAGS` in the command line that `/debug/vars` shows. Raises ValueError."""
+    fields = json.loads(variables)
+    arguments = fields.get("cmdline") if isinstance(fields, dict) else None
+    if not isinstance(arguments, list):
+        raise ValueError("there is no command line")
+    flags = _flags(map(str, arguments))
+    if "config-file" in flags:  # etcd then ignores all other flags
+        return {}
+    for port in ("", "peer-"):
+        if flags.get(f"{port}trusted-ca-file"):  # a CA file alone makes etcd require client certificates
+            flags[f"{port}client-cert-auth"] = "true"
+    if "auth-token" in flags:  # keep only the token type, not its options
+        flags["auth-token"] = flags["auth-token"].partition(",")[0]
+    return {name: flags[name] for name in FLAGS if name in flags}
+
+
+def _flags(arguments: Iterable[str]) -> dict[str, str]:
+    """Parse `-name`, `--name=value` and `--name value`."""
+    flags, waiting = {}, ""
+    for argument in arguments:
+        if argument.startswith("-"):
+            name, equals, text = argument.lstrip("-").partition("=")
+            flags[name], waiting = (text, "") if equals else ("true", name)
+        elif waiting:
+            flags[waiting], waiting = argument, ""
+    return flags

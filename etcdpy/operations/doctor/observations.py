@@ -1,0 +1,299 @@
+"""Raw observations of a cluster, before any rule is applied. Durations are seconds, dates are Unix times."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from etcdpy.operations.doctor.causes import Failure
+    from etcdpy.proto import rpc_pb2 as pb
+    from etcdpy.proto.overload_pb2 import SlowedClient
+
+
+@dataclass(frozen=True, slots=True)
+class Durations:
+    """A histogram of durations. `buckets` holds (upper bound, cumulative count) pairs in ascending order."""
+
+    buckets: tuple[tuple[float, int], ...] = ()
+    total_s: float = 0.0
+
+    @property
+    def count(self) -> int:
+        """The number of durations."""
+        return self.buckets[-1][1] if self.buckets else 0
+
+    def count_above(self, seconds: float) -> int:
+        """Return how many durations are certainly longer than `seconds`."""
+        return self.count - next((count for bound, count in self.buckets if bound >= seconds), self.count)
+
+    @property
+    def typical_s(self) -> float:
+        """The mean, capped at the upper bound of the median's bucket so that outliers do not raise it."""
+        median_bound = next(bound for bound, count in self.buckets if 2 * count >= self.count)
+        return min(self.total_s / self.count, median_bound)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backup:
+    """The state of the archive as reported by a member with `--backup-url`.
+
+    Attributes:
+        unarchived_age_s: the age of the oldest applied entry that is not archived; 0 if there is none.
+        gap_closed_at: when the member last closed a gap; None if it has not since it started.
+        pruning_failures: the number of consecutive failed attempts to remove old files.
+        is_damaged: a file is missing or damaged, and no new base snapshot replaces it yet.
+        damage_found_at: when such a file, or the loss of the whole archive, was last detected.
+        checked_at: when the member last checked the sizes of the files that the newest state needs.
+        read_at: when it last verified the contents of those files.
+    """
+
+    unarchived_age_s: float = 0.0
+    archived_revision: int = 0
+    is_uploader: bool = False
+    gap_closed_at: float | None = None
+    pruning_failures: int = 0
+    is_damaged: bool = False
+    damage_found_at: float | None = None
+    checked_at: float | None = None
+    read_at: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """The file system of a member's database (`data`) or of its log (`wal`)."""
+
+    name: str
+    size_bytes: int
+    available_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Metrics:
+    """The metrics that the rules use. Counters and histograms cover the time since the member started.
+
+    Attributes:
+        connected_peers: the members whose peer port this member reaches. A connection in one direction is
+            enough for raft messages in both.
+        foreign_peers: the members that it rejects because they have a different history id.
+        sent_bytes: the bytes sent to each peer, including link heartbeats.
+        writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
+        flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
+            line is known.
+    """
+
+    member_id: int = 0
+    is_etcdpy: bool = False
+    has_leader: bool = True
+    started_at: float | None = None
+    leader_changes: int = 0
+    quota_bytes: int = 0
+    keys: int = 0
+    compact_revision: int = 0
+    compacted_at: float = 0.0
+    log_syncs: Durations = Durations()
+    commits: Durations = Durations()
+    round_trips: Mapping[int, Durations] = field(default_factory=dict)
+    connected_peers: frozenset[int] = frozenset()
+    foreign_peers: frozenset[int] = frozenset()
+    sent_bytes: Mapping[int, int] = field(default_factory=dict)
+    history_id: int = 0
+    volumes: tuple[Volume, ...] = ()
+    writable_bytes: int | None = None
+    flags: Mapping[str, str] = field(default_factory=dict)
+    backup: Backup | None = None
+    lost_backup_flags: tuple[str, ...] = ()
+    slowed_clients: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """The subject and expiry time of a certificate."""
+
+    subject: str
+    expires_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class ClockOffset:
+    """Lower and upper bounds on how far a member's clock is ahead of this machine's clock."""
+
+    least_s: float = 0.0
+    most_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Port:
+    """The result of a TLS handshake with a port.
+
+    Attributes:
+        certificates: the server's certificate and its known issuers.
+        needs_certificate: whether the port rejects clients without a certificate.
+    """
+
+    certificates: tuple[Certificate, ...] = ()
+    needs_certificate: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """The state that all members should agree on. `members` holds (id, is learner, peer URLs)."""
+
+    leader_id: int
+    term: int
+    members: frozenset[tuple[int, bool, frozenset[str]]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeerAnswer:
+    """The response at the peer URL of a member that serves no clients. With TLS, the fields stay unset.
+
+    Attributes:
+        is_empty: the member has no data and is waiting to join.
+    """
+
+    cluster_id: int = 0
+    is_empty: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contact:
+    """Everything that was observed at one client URL.
+
+    Attributes:
+        failure: why the connection failed.
+        refusal: why there is no status although the connection succeeded.
+        other_cluster_id: the cluster that responds at an advertised URL, if it is not the examined one.
+        listed: this member's member list; empty if it did not send one.
+        is_steady: False if `view` changed between two examinations.
+        applied_before, revision_before: the applied index and the revision before the linearizable read.
+        read_s: the duration of the linearizable read; infinite if it failed, None if unknown.
+        metrics_problem: why there are no metrics.
+        reports_no_leader: the member sent neither status nor metrics, but returned a "no leader" error.
+        slowed: the clients that the member throttles most, if it names them.
+    """
+
+    url: str
+    failure: Failure | None = None
+    refusal: str = ""
+    status: pb.StatusResponse | None = None
+    other_cluster_id: int = 0
+    listed: tuple[pb.Member, ...] = ()
+    is_steady: bool = True
+    applied_before: int = 0
+    revision_before: int = 0
+    read_s: float | None = None
+    metrics: Metrics | None = None
+    metrics_problem: str = ""
+    reports_no_leader: bool = False
+    slowed: tuple[SlowedClient, ...] = ()
+    clock: ClockOffset | None = None
+    port: Port | None = None
+
+    @property
+    def member_id(self) -> int:
+        """The id of the member that responded, or 0."""
+        if self.status is not None:
+            return self.status.header.member_id
+        return 0 if self.metrics is None else self.metrics.member_id
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether a linearizable read succeeded at this member."""
+        return self.read_s is not None and self.read_s < math.inf
+
+    @property
+    def view(self) -> View:
+        """The leader, term and member list that this member reports."""
+        members = frozenset((one.ID, one.isLearner, frozenset(one.peerURLs)) for one in self.listed)
+        return View(self.status.leader, self.status.raftTerm, members) if self.status else View(0, 0, members)
+
+    @property
+    def has_leader(self) -> bool | None:
+        """Whether the member has a leader; None if it did not report that."""
+        if self.status is not None:
+            return self.status.leader != 0
+        if self.metrics is not None:
+            return self.metrics.has_leader
+        return False if self.reports_no_leader else None
+
+
+@dataclass(frozen=True, slots=True)
+class Hash:
+    """The hash of a member's keys. Hashes are comparable only if both of their revisions are equal."""
+
+    revision: int
+    compact_revision: int
+    value: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Member:
+    """A member and its best contact. A member that has never started has no contact.
+
+    Attributes:
+        peer_ports: the handshake result for each TLS peer URL; None if the handshake failed.
+        peer_answer: None if nothing responds at its peer URLs, or if the member serves clients.
+        has_foreign_peer_url: a different server responds at its peer URLs.
+        hash: the hash, a string with the reason why it is missing, or None if it was not requested.
+    """
+
+    id: int
+    name: str = ""
+    is_learner: bool = False
+    peer_urls: tuple[str, ...] = ()
+    client_urls: tuple[str, ...] = ()
+    contact: Contact | None = None
+    peer_ports: Mapping[str, Port | None] = field(default_factory=dict)
+    peer_answer: PeerAnswer | None = None
+    has_foreign_peer_url: bool = False
+    hash: Hash | str | None = None
+
+    @property
+    def label(self) -> str:
+        """The member's name, or its id if it has no name."""
+        return self.name or f"{self.id:x}"
+
+    @property
+    def status(self) -> pb.StatusResponse | None:
+        """The member's status, if it has sent one."""
+        return None if self.contact is None else self.contact.status
+
+    @property
+    def metrics(self) -> Metrics | None:
+        """The member's metrics, if it has sent them."""
+        return None if self.contact is None else self.contact.metrics
+
+    @property
+    def backup(self) -> Backup | None:
+        """The state of the backup; None if the member has no backup or sent no metrics."""
+        return None if self.metrics is None else self.metrics.backup
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observations:
+    """Everything that one examination observed.
+
+    Attributes:
+        endpoints: the contacts at the endpoints that the user gave.
+        cluster_id: the cluster of `members`; 0 if no member sent a status.
+        hash_problem: why the keys were not compared, if `--hash` was not given.
+        member_list_problem: why there is no member list. `members` then holds only the responding members.
+        committed_before: the highest commit index at the start of the examination.
+        is_auth_enabled: None if no member revealed it.
+        client_certificates: the certificates that doctor itself connected with.
+    """
+
+    now: float
+    endpoints: tuple[Contact, ...] = ()
+    members: tuple[Member, ...] = ()
+    cluster_id: int = 0
+    member_list_problem: str = ""
+    hash_problem: str = ""
+    committed_before: int = 0
+    is_auth_enabled: bool | None = None
+    login_failure: Failure | None = None
+    client_certificates: tuple[Certificate, ...] = ()

@@ -1,0 +1,61 @@
+"""Maps each finding to its manual page, as a path in etcdpy's repository."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from etcdpy.operations.doctor.causes import Cause
+
+PAGES: Final = {
+    **dict.fromkeys(map(str, Cause), "doctor.md#if-there-is-no-connection"),
+    "no-quorum": "recover.md#before-you-force-it",
+    "no-leader": "alerts.md#etcdnoleader",
+    "dead-member": "alerts.md#etcdmemberdown",
+    "waiting-member": "doctor.md#a-member-that-serves-no-clients",
+    "unreachable-member": "doctor.md#a-member-that-serves-no-clients",
+    "cut-off-member": "alerts.md#etcdnoleader",
+    "broken-link": "doctor.md#how-many-may-fail",
+    "wrong-peer-url": "repair.md#a-wrong-peer-url",
+    "lagging-member": "alerts.md#etcdbacklogpersists",
+    "unstarted-member": "grow.md#by-hand",
+    "learner": "grow.md#by-hand",
+    "even-size": "grow.md",
+    "mixed-versions": "upgrade.md",
+    "different-flags": "doctor.md#flags-that-should-be-equal",
+    "different-clusters": "repair.md#two-clusters-where-one-should-be",
+    "split-cluster": "repair.md#two-clusters-where-one-should-be",
+    "duplicate-member": "repair.md#two-clusters-where-one-should-be",
+    "removed-member": "repair.md#two-clusters-where-one-should-be",
+    "different-members": "repair.md#members-that-differ",
+    "different-histories": "repair.md#members-of-two-histories",
+    "different-data": "repair.md#members-that-differ",
+    "force-flag": "recover.md#if-the-flag-stays",
+    "alarm-nospace": "space.md#alarms",
+    "alarm-corrupt": "repair.md#members-that-differ",
+    "volume-low": "alerts.md#etcdvolumefillsup",
+    "volume-full": "alerts.md#etcdvolumefillsup",
+    "quota": "alerts.md#etcdquotanearlyfull",
+    "fragmented": "space.md",
+    "never-compacted": "space.md",
+    "slowed-client": "doctor.md#a-client-that-is-slowed-down",
+    "slow-disk": "alerts.md#etcdslowfsync",
+    "slow-network": "alerts.md#etcdslowpeer",
+    "frequent-elections": "alerts.md#etcdleaderchangesoften",
+    "certificate-expires": "tls.md#renew",
+    "certificate-expired": "tls.md#renew",
+    "open-client-port": "users.md",
+    "open-peer-port": "tls.md",
+    "backup-lags": "alerts.md#etcdbackuplags",
+    "backup-damaged": "alerts.md#etcdbackupdamaged",
+    "backup-lost-files": "alerts.md#etcdbackuplostfiles",
+    "backup-unchecked": "alerts.md#etcdbackupfails",
+    "backup-protection-lost": "backup.md#if-a-flag-is-forgotten",
+    "backup-gap": "alerts.md#etcdbackupfails",
+    "backup-not-pruned": "alerts.md#etcdbackupnotpruned",
+}
+
+
+def page_of(code: str) -> str:
+    """Return the manual page that explains a finding, or a general page if the finding has none."""
+    usual = "backup.md" if code.startswith("backup-") else "doctor.md#findings"
+    return f"docs/operate/{PAGES.get(code, usual)}"

@@ -1,0 +1,162 @@
+"""The result of an examination: findings with their remedies, and their JSON representation."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import asdict, dataclass
+from enum import IntEnum
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.redaction import hide_in_message
+from etcdpy.operations.doctor.pages import page_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_BEFORE_COMMAND: Final = ": etcdpyctl "
+
+
+class Level(IntEnum):
+    """The severity of a finding. The value is the exit code that monitoring systems expect."""
+
+    HEALTHY = 0
+    WARNING = 1
+    FAILING = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One problem that doctor found.
+
+    Attributes:
+        code: the identifier for programs and the manual.
+        remedy: may end with `: etcdpyctl ARGUMENTS`, which is then shown as a complete command.
+        member_ids: the affected members; empty if the problem concerns the cluster or the client.
+        cause: for a member that does not respond, the code of the connection failure.
+        endpoints: the endpoints for the command, if they differ from the report's.
+    """
+
+    level: Level
+    code: str
+    text: str
+    remedy: str
+    member_ids: tuple[int, ...] = ()
+    cause: str = ""
+    endpoints: tuple[str, ...] = ()
+
+    @property
+    def advice(self) -> str:
+        """The remedy without its command."""
+        advice, colon, _ = self.remedy.partition(_BEFORE_COMMAND)
+        return advice + colon[:1]
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """The connection settings to include in the commands that remedies suggest.
+
+    Attributes:
+        flags: the connection flags, without the endpoints.
+        has_endpoints_variable: whether ETCDCTL_ENDPOINTS is set, which makes `--endpoints` an error.
+    """
+
+    flags: Sequence[str] = ()
+    has_endpoints_variable: bool = False
+
+    def command(self, finding: Finding, report: Report) -> str:
+        """Return the shell command of a finding's remedy, or "" if it has none."""
+        arguments = finding.remedy.partition(_BEFORE_COMMAND)[2]
+        if not arguments:
+            return ""
+        urls = shlex.quote(",".join(finding.endpoints or report.endpoints))
+        if self.has_endpoints_variable:
+            start = f"ETCDCTL_ENDPOINTS={urls} etcdpyctl"
+        else:
+            start = f"etcdpyctl --endpoints={urls}"
+        return safe_text(" ".join([start, *map(shlex.quote, self.flags), arguments]))
+
+
+@dataclass(frozen=True, slots=True)
+class Unchecked:
+    """A check that was not possible. `member` is a name, or empty for all members."""
+
+    check: str
+    reason: str
+    member: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberRow:
+    """One row of the member table. Unknown strings are empty, and unknown numbers are 0."""
+
+    id: str
+    name: str
+    role: str
+    url: str
+    server: str
+    size_bytes: int
+    in_use_bytes: int
+    quota_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """The findings of an examination, most severe first.
+
+    Attributes:
+        title, summary: a short verdict, and a description of the quorum.
+        failures_survived: how many more voters may fail; None if unknown or if the cluster cannot write.
+        endpoints: the URLs of working voters of the examined cluster, for use in commands.
+        notes: facts that need no action.
+        unarchived_age_s: the age of the oldest change that is not in the backup; None without a known backup.
+    """
+
+    level: Level
+    title: str
+    summary: str
+    failures_survived: int | None
+    endpoints: tuple[str, ...]
+    notes: tuple[str, ...]
+    unarchived_age_s: int | None
+    members: tuple[MemberRow, ...]
+    findings: tuple[Finding, ...]
+    unchecked: tuple[Unchecked, ...]
+
+
+def report_json(report: Report, program: Program | None = None) -> dict[str, object]:
+    """Return a report as JSON. Ids are hexadecimal, the form that commands accept."""
+    program = program or Program()
+    return {
+        "status": report.level.name.lower(),
+        "title": report.title,
+        "summary": safe_text(report.summary),
+        "failures_survived": report.failures_survived,
+        "notes": [safe_text(note) for note in report.notes],
+        "unarchived_age_seconds": report.unarchived_age_s,
+        "members": [_safe_fields(asdict(row)) for row in report.members],
+        "findings": [_finding_json(one, program.command(one, report)) for one in report.findings],
+        "unchecked": [_safe_fields(asdict(one)) for one in report.unchecked],
+    }
+
+
+def _finding_json(finding: Finding, command: str) -> dict[str, object]:
+    return {
+        "level": finding.level.name.lower(),
+        "code": finding.code,
+        **({"cause": finding.cause} if finding.cause else {}),
+        "members": [f"{member_id:x}" for member_id in finding.member_ids],
+        "text": safe_text(finding.text),
+        "remedy": safe_text(finding.remedy),
+        **({"command": command} if command else {}),
+        "page": page_of(finding.code),
+    }
+
+
+def _safe_fields(fields: dict[str, object]) -> dict[str, object]:
+    return {name: safe_text(value) if isinstance(value, str) else value for name, value in fields.items()}
+
+
+def safe_text(text: str) -> str:
+    """Escape control characters and hide credentials in URLs, because the text may come from a server."""
+    return hide_in_message(printable(text))

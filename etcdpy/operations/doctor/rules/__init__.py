@@ -1,0 +1,146 @@
+"""Turns observations into a report. Each rule is a pure function that yields findings and skipped checks.
+
+To add a rule, put it into `RULES`, and give its code a page in `doctor/pages.py` and a row in the manual.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.report import Finding, Level, MemberRow, Report, Unchecked
+from etcdpy.operations.doctor.rules import (
+    availability,
+    backup,
+    data,
+    identity,
+    members,
+    network,
+    overload,
+    security,
+    settings,
+    timing,
+    volumes,
+)
+from etcdpy.operations.doctor.rules.quorum import Quorum, State, find_quorum, state_of
+
+if TYPE_CHECKING:
+    from etcdpy.operations.doctor.observations import Member, Observations
+
+__all__ = ["judge"]
+
+RULES: Final = (
+    availability.check_endpoints,
+    identity.check_clusters,
+    identity.check_histories,
+    identity.check_leaders,
+    identity.check_identities,
+    availability.check_quorum,
+    data.check_alarms,
+    data.check_hashes,
+    members.check_members,
+    network.check_links,
+    volumes.check_volumes,
+    members.check_learners,
+    identity.check_force_flag,
+    backup.check_backup,
+    availability.check_versions,
+    settings.check_flags,
+    data.check_sizes,
+    data.check_history,
+    overload.check_slowed_clients,
+    timing.check_metrics,
+    timing.check_disks,
+    timing.check_round_trips,
+    timing.check_elections,
+    timing.check_clocks,
+    security.check_certificates,
+    security.check_client_ports,
+    security.check_peer_ports,
+)
+# Report titles by the code of the most severe finding. Unlisted codes are connection failures.
+_FAILING_TITLES: Final = {
+    "no-quorum": "The cluster has no quorum",
+    "no-leader": "The cluster has no leader",
+    "different-clusters": "The endpoints belong to different clusters",
+    "different-histories": "The members have the data of different clusters",
+    "split-cluster": "The cluster is split",
+    "different-members": "The members disagree about who belongs to the cluster",
+    "removed-member": "An endpoint no longer belongs to the cluster",
+    "duplicate-member": "A member runs twice",
+    "alarm-nospace": "The cluster has an alarm",
+    "alarm-corrupt": "The cluster has an alarm",
+    "different-data": "The members have different data",
+    "certificate-expired": "A certificate has expired",
+}
+
+
+def judge(seen: Observations) -> Report:
+    """Apply all rules and return the report."""
+    results = list(dict.fromkeys(result for rule in RULES for result in rule(seen)))
+    findings = sorted((one for one in results if isinstance(one, Finding)), key=lambda one: -one.level)
+    quorum = find_quorum(seen)
+    level = findings[0].level if findings else Level.HEALTHY
+    return Report(
+        level=level,
+        title=_title(findings, seen),
+        summary=_summary(seen, quorum, is_failing=level is Level.FAILING),
+        failures_survived=quorum.survives,
+        endpoints=_working_endpoints(seen),
+        notes=tuple(backup.describe_backup(seen)),
+        unarchived_age_s=backup.unarchived_age_s(seen),
+        members=tuple(_row(member, quorum) for member in seen.members),
+        findings=tuple(findings),
+        unchecked=tuple(one for one in results if isinstance(one, Unchecked)),
+    )
+
+
+def _working_endpoints(seen: Observations) -> tuple[str, ...]:
+    working = {one.id for one in seen.members if not one.is_learner and state_of(one, seen) is State.WORKS}
+    own = [one for one in seen.endpoints if one.status and one.status.header.cluster_id == seen.cluster_id]
+    urls = [one.url for one in own if one.member_id in working]
+    found = [one.contact.url for one in seen.members if one.contact and one.id in working]
+    return tuple(urls or found or [one.url for one in seen.endpoints])
+
+
+def _title(findings: list[Finding], seen: Observations) -> str:
+    if not findings and not all(member.status for member in seen.members):
+        return "Nothing was found, but not all members were examined"
+    if not findings:
+        return "The cluster is healthy"
+    if findings[0].level is Level.WARNING:
+        return "The cluster needs attention"
+    return _FAILING_TITLES.get(findings[0].code, "The cluster cannot be examined")
+
+
+def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
+    if quorum.spare is None:
+        return ""
+    if quorum.voters == 1:
+        sentences = ["It has one voting member."]
+    else:
+        sentences = [f"{quorum.working} of {quorum.voters} voting members work."]
+    if quorum.survives:
+        ending = "s" if quorum.survives == 1 else ""
+        sentences.append(f"It keeps working if {quorum.survives} more fail{ending}.")
+    elif quorum.survives == 0:
+        sentences.append(f"It {'can stop' if quorum.spare else 'stops'} working if one fails.")
+    elif quorum.is_confirmed and not is_failing:
+        sentences.append("Whether it survives a failure is not known.")
+    sentences += [f"The leader is {one.label}." for one in seen.members if one.id == quorum.leader_id]
+    return " ".join(sentences)
+
+
+def _row(member: Member, quorum: Quorum) -> MemberRow:
+    status, metrics = member.status, member.metrics
+    role = "learner" if member.is_learner else "leader" if member.id == quorum.leader_id else "voter"
+    program = "" if metrics is None else "etcdpy, API " if metrics.is_etcdpy else "etcd "
+    return MemberRow(
+        id=f"{member.id:x}",
+        name=member.name,
+        role=role,
+        url="" if member.contact is None else member.contact.url,
+        server="" if status is None else program + status.version,
+        size_bytes=0 if status is None else status.dbSize,
+        in_use_bytes=0 if status is None else status.dbSizeInUse,
+        quota_bytes=max(volumes.quota_bytes(member), 0),
+    )

@@ -1,0 +1,173 @@
+"""Rules about the databases: alarms, hashes, quota, fragmentation and history."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.observations import Hash
+from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.rules.identity import refused_members
+from etcdpy.operations.doctor.rules.quorum import State, state_of
+from etcdpy.operations.doctor.rules.timing import DAY_S
+from etcdpy.operations.doctor.rules.volumes import quota_bytes
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.state.usage.advice import FULL_SHARE, LONG_TIMEOUT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from etcdpy.operations.doctor.observations import Member, Observations
+
+# The whitespace in etcd's alarm messages varies.
+_ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")
+_REPLACE: Final = (
+    "Save a snapshot of each member, and find out which data is right: the majority may be wrong, and the "
+    "member with the higher revision has the writes. Move the leadership to a correct member. Then, one at a "
+    "time, stop each wrong one, move its data directory away, and start it with --join."
+)
+# Minimum sizes at which free pages and history are reported. A tenth of the quota applies if that is smaller.
+FREE_BYTES_MIN: Final = 32 << 20
+HISTORY_BYTES_MIN: Final = 64 << 20
+# Old revisions at which to warn: if the store was never compacted, and if it was not compacted for a day.
+UNCOMPACTED_REVISIONS: Final = 10_000
+STALE_REVISIONS: Final = 1_000_000
+
+
+def check_alarms(seen: Observations) -> Iterator[Finding]:
+    """Report the alarms listed in the members' statuses. The Alarm RPC would write to the raft log."""
+    labels = {member.id: member.label for member in seen.members}
+    errors = [error for member in seen.members if member.status for error in member.status.errors]
+    for number, kind in sorted({found for error in errors for found in _ALARM.findall(error)}):
+        member_id = int(number or 0)
+        label = labels.get(member_id, f"Member {member_id:x}")
+        if kind == "NOSPACE":
+            text = f"{label} has run out of space (alarm NOSPACE). The cluster refuses to write."
+            remedy = "Free space as `etcdpyctl usage` advises, then: etcdpyctl alarm disarm"
+        else:
+            text = f"{label} has different data from the rest (alarm CORRUPT). The cluster refuses to write."
+            remedy = f"{_REPLACE} Only when `doctor --hash` finds no difference: etcdpyctl alarm disarm"
+        yield Finding(Level.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
+
+
+def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report members whose keys differ. With `--hash`, also report hashes that could not be fetched."""
+    if seen.hash_problem:
+        yield Unchecked("whether the members have the same keys", seen.hash_problem)
+    # Skip stray and rejected members. They have their own findings, whose remedies preserve their writes.
+    refused = refused_members(seen)
+    members = [
+        one for one in seen.members if one.id not in refused and state_of(one, seen) is not State.STRAY
+    ]
+    groups: defaultdict[tuple[int, int], defaultdict[int, list[Member]]]
+    groups = defaultdict(lambda: defaultdict(list))
+    problems = []
+    for member in members:
+        if isinstance(member.hash, Hash):
+            groups[member.hash.revision, member.hash.compact_revision][member.hash.value].append(member)
+        elif member.hash is not None:
+            problems.append(f"The hash of {member.label} was not compared: {member.hash}.")
+    if len(groups) > 1:
+        problems.append("Not all hashes were compared: the members were at different revisions.")
+    for text in problems:
+        remedy = "Try again as a user with the role root. A large database needs a longer --command-timeout."
+        yield Finding(Level.WARNING, "hash-not-compared", text, remedy)
+    differences = [
+        _different_data(f"The keys differ at revision {revision}", by_value)
+        for (revision, _), by_value in groups.items()
+        if len(by_value) > 1
+    ]
+    yield from differences or _compare_revisions(members)
+
+
+def _compare_revisions(members: list[Member]) -> Iterator[Finding]:
+    """Compare the revisions of members that stayed at the same applied index during the examination."""
+    groups: defaultdict[int, defaultdict[int, list[Member]]] = defaultdict(lambda: defaultdict(list))
+    for member in members:
+        contact, status = member.contact, member.status
+        if contact is not None and status is not None and contact.is_confirmed:
+            index, revision = status.raftAppliedIndex, status.header.revision
+            if (contact.applied_before, contact.revision_before) == (index, revision):
+                groups[index][revision].append(member)
+    for by_revision in groups.values():
+        if len(by_revision) > 1:
+            yield _different_data("The revisions differ after the same entries", by_revision)
+
+
+def _different_data(text: str, by_value: Mapping[int, list[Member]]) -> Finding:
+    sides = sorted(by_value.values(), key=len, reverse=True)
+    names = " against ".join(", ".join(member.label for member in side) for side in sides)
+    has_majority = len(sides[0]) > len(sides[1])
+    suspects = tuple(member.id for side in sides[has_majority:] for member in side)
+    return Finding(Level.FAILING, "different-data", f"{text}: {names}.", _REPLACE, suspects)
+
+
+def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report databases that are close to their quota, or consist mostly of free pages."""
+    for member in seen.members:
+        if member.status is None:
+            continue
+        size, quota = member.status.dbSize, quota_bytes(member)
+        if quota == 0:
+            yield Unchecked("quota", "it is not reported", member.label)
+        elif 0 < FULL_SHARE * quota <= size:
+            text = f"{member.label} has filled {size / quota:.0%} of its quota of {human_bytes(quota)}."
+            remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes everywhere."
+            yield Finding(Level.WARNING, "quota", text, remedy, (member.id,))
+    fragmented = [member for member in seen.members if _is_fragmented(member)]
+    urls = tuple(one.contact.url for one in fragmented if one.contact and not one.is_learner)
+    for member in fragmented:
+        assert member.status is not None
+        size, free = member.status.dbSize, member.status.dbSize - member.status.dbSizeInUse
+        text = f"{human_bytes(free)} of the {human_bytes(size)} of {member.label} are free pages."
+        remedy = (
+            "The volume needs space for a copy, and etcd serves nothing meanwhile. Defragment one member "
+            f"at a time: etcdpyctl {LONG_TIMEOUT} defrag"
+        )
+        if member.is_learner:
+            remedy = "Learners refuse `defrag`. Stop it, and run `etcdpyutl defrag` on its data directory."
+        yield Finding(Level.WARNING, "fragmented", text, remedy, (member.id,), endpoints=urls)
+
+
+def _is_fragmented(member: Member) -> bool:
+    if member.status is None:
+        return False
+    free = member.status.dbSize - member.status.dbSizeInUse
+    return 2 * free >= member.status.dbSize and free >= _least_bytes(member, FREE_BYTES_MIN)
+
+
+def _least_bytes(member: Member, usual: int) -> int:
+    quota = quota_bytes(member)
+    return min(usual, quota // 10) if quota > 0 else usual
+
+
+def check_history(seen: Observations) -> Iterator[Finding]:
+    """Report a large uncompacted history. Flags alone do not show this: Kubernetes compacts as a client."""
+    retentions = [
+        one.metrics.flags.get("auto-compaction-retention", "") for one in seen.members if one.metrics
+    ]
+    if any(re.search("[1-9]", retention) for retention in retentions):
+        return
+    for member in seen.members:
+        status, metrics = member.status, member.metrics
+        if status is None or metrics is None:
+            continue
+        revisions = status.header.revision - max(metrics.compact_revision, 0)
+        old = revisions - metrics.keys  # a lower bound on the revisions that replaced or deleted a value
+        if metrics.compact_revision > 0:
+            since = metrics.compacted_at or metrics.started_at or seen.now
+            is_due, when = old >= STALE_REVISIONS and seen.now - since > DAY_S, "not been compacted for a day"
+        else:
+            is_large = status.dbSizeInUse >= _least_bytes(member, HISTORY_BYTES_MIN)
+            is_due = old >= UNCOMPACTED_REVISIONS or (is_large and old > metrics.keys + 1)
+            when = "never been compacted"
+        if is_due:
+            yield Finding(
+                Level.WARNING,
+                "never-compacted",
+                f"The history has {when}: {revisions:,} revisions for {metrics.keys:,} keys.",
+                "Restart the members one at a time with --auto-compaction-retention=1h, or as long as "
+                "clients need history. Older revisions can then no longer be read or watched.",
+            )
+            return

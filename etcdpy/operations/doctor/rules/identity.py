@@ -1,0 +1,182 @@
+"""Rules that detect a split cluster: differing cluster ids, histories, leaders or member lists."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.rules.quorum import (
+    State,
+    find_quorum,
+    find_sides,
+    other_cluster_of,
+    own_contacts,
+    state_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.operations.doctor.observations import Contact, Observations
+
+# The spellings of true that Go accepts for a boolean flag, in lower case.
+_TRUE: Final = frozenset({"1", "t", "true"})
+# The reported start time of one process varies by less than this between requests.
+START_JITTER_S: Final = 2.0
+_KEEP_ONE: Final = (
+    "Stop the members that you do not keep, move their data directories away, and start them with --join. If "
+    "you keep a minority that has no quorum, first recover the cluster from one of its members."
+)
+
+
+def refused_members(seen: Observations) -> set[int]:
+    """Return the ids of members whose history id differs from that of a working member.
+
+    Without a quorum, every member that responds counts as working.
+    """
+    working = [one.metrics for one in seen.members if one.metrics and state_of(one, seen) is State.WORKS]
+    refused = {member_id for metrics in working for member_id in metrics.foreign_peers}
+    histories = {metrics.history_id for metrics in working} - {0}
+    # Also compare the ids directly: members that are not connected cannot have noticed a mismatch.
+    known = {one.id: one.metrics.history_id for one in seen.members if one.metrics and one.metrics.history_id}
+    return refused or {member_id for member_id, history_id in known.items() if histories - {history_id}}
+
+
+def check_clusters(seen: Observations) -> Iterator[Finding]:
+    """Report endpoints and members of a different cluster, for example after one member was restored."""
+    clusters: defaultdict[int, list[str]] = defaultdict(list)
+    for contact in seen.endpoints:
+        if contact.status is not None:
+            clusters[contact.status.header.cluster_id].append(contact.url)
+    strays = {member.id: other for member in seen.members if (other := other_cluster_of(member, seen))}
+    for member in seen.members:
+        if member.id in strays:
+            clusters[strays[member.id]].append(f"the process at the address of {member.label}")
+    if len(clusters) < 2:
+        return
+    groups = "; ".join(f"{', '.join(places)} to {cluster:x}" for cluster, places in clusters.items())
+    remedy = (
+        "A member was restored or bootstrapped beside the others, and each side can have writes that the "
+        f"other lacks. Stop the clients, and save a snapshot of each side that responds. {_KEEP_ONE}"
+    )
+    yield Finding(
+        Level.FAILING,
+        "different-clusters",
+        f"The endpoints belong to different clusters: {groups}. Only {seen.cluster_id:x} was examined.",
+        remedy if strays else f"If an endpoint is wrong, correct it. Otherwise: {remedy}",
+        tuple(strays),
+    )
+
+
+def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report members that share a cluster id but serve reads under different leaders or member lists."""
+    sides = find_sides(seen)
+    if len(sides) > 1:
+        groups = "; ".join(
+            f"{_names(side, seen)} under {_label(side[0].view.leader_id, seen)} in term {side[0].view.term}"
+            for side in sides
+        )
+        yield Finding(
+            Level.FAILING,
+            "split-cluster",
+            f"The cluster has {len(sides)} leaders, and each accepts writes: {groups}.",
+            "Stop the clients, and do not reconnect the sides: each has writes that the other lacks. Save a "
+            "snapshot of each side, and copy the new and changed keys to the side that you keep. Remove "
+            f"--force-new-cluster everywhere. {_KEEP_ONE}",
+            tuple(one.member_id for side in sides[1:] for one in side),
+        )
+    for side in sides:
+        lists: defaultdict[object, list[Contact]] = defaultdict(list)
+        for contact in side:
+            if contact.listed:
+                lists[contact.view.members].append(contact)
+        if len(lists) > 1:
+            parts = sorted(lists.values(), key=len, reverse=True)
+            yield Finding(
+                Level.FAILING,
+                "different-members",
+                f"The member lists differ: {' against '.join(_names(part, seen) for part in parts)}.",
+                "Save a snapshot, and compare `member list` at each member. Add and remove nothing until you "
+                "know which list is right. Then replace the members that have the wrong list, one at a time.",
+                tuple(one.member_id for part in parts[1:] for one in part),
+            )
+    if not all(contact.is_steady for contact in own_contacts(seen)):
+        yield Unchecked("leaders and member lists", "they changed during the examination")
+
+
+def check_identities(seen: Observations) -> Iterator[Finding]:
+    """Report two processes with one member id, and endpoints whose member the cluster does not list."""
+    contacts, sides = own_contacts(seen), find_sides(seen)
+    for one, other in combinations(contacts, 2):
+        if one.member_id == other.member_id and _are_two_processes(one, other):
+            yield Finding(
+                Level.FAILING,
+                "duplicate-member",
+                f"Two processes run as {_label(one.member_id, seen)}: at {one.url} and at {other.url}.",
+                "One runs on a copy of the data directory. Stop the clients, and save a snapshot of both. "
+                "Stop the copy and keep its directory: it can have writes that the other lacks.",
+                (one.member_id,),
+            )
+    ids = {member.id for member in seen.members}
+    for contact in contacts if sides and not seen.member_list_problem else ():
+        if contact.member_id not in ids and not any(contact in side for side in sides[1:]):
+            yield Finding(
+                Level.FAILING,
+                "removed-member",
+                f"{contact.url} runs as member {contact.member_id:x}, which the cluster no longer lists.",
+                "Stop it, and take it out of the clients' endpoints. Keep its data directory: after "
+                "--force-new-cluster it can have writes that the cluster lacks. To use it again, move the "
+                "directory away and start it with --join.",
+                (contact.member_id,),
+            )
+
+
+def _are_two_processes(one: Contact, other: Contact) -> bool:
+    if one.metrics is None or other.metrics is None:
+        return False
+    first, second = one.metrics, other.metrics
+    return abs((first.started_at or 0) - (second.started_at or 0)) > START_JITTER_S or (
+        len({first.flags.get("listen-client-urls"), second.flags.get("listen-client-urls")} - {None}) > 1
+    )
+
+
+def _label(member_id: int, seen: Observations) -> str:
+    return next((one.label for one in seen.members if one.id == member_id), f"{member_id:x}")
+
+
+def _names(contacts: list[Contact], seen: Observations) -> str:
+    return ", ".join(f"{_label(one.member_id, seen)} ({one.url})" for one in contacts)
+
+
+def check_histories(seen: Observations) -> Iterator[Finding]:
+    """Report the members that their peers reject because of a different history id."""
+    ids = refused_members(seen)
+    refused = [one for one in seen.members if one.id in ids]
+    if not refused:
+        return
+    is_serving = any(one.metrics and one.metrics.has_leader for one in refused)
+    yield Finding(
+        Level.WARNING if find_quorum(seen).is_confirmed and not is_serving else Level.FAILING,
+        "different-histories",
+        f"Other members refuse {', '.join(one.label for one in refused)}: their data is from different "
+        "clusters that were bootstrapped or restored with the same flags.",
+        f"Decide which data is right; none was deleted. {_KEEP_ONE}",
+        tuple(one.id for one in refused),
+    )
+
+
+def check_force_flag(seen: Observations) -> Iterator[Finding]:
+    """Report each member that runs with `--force-new-cluster` in a cluster of several members."""
+    for member in seen.members if len(seen.members) > 1 else ():
+        if member.metrics and member.metrics.flags.get("force-new-cluster", "").lower() in _TRUE:
+            yield Finding(
+                Level.WARNING,
+                "force-flag",
+                f"{member.label} still runs with --force-new-cluster. Its next start with the flag can "
+                "remove the other members and discard their newer writes.",
+                "Remove the flag from its service, config file or environment, then restart it while the "
+                "others work.",
+                (member.id,),
+            )

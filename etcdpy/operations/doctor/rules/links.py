@@ -1,0 +1,103 @@
+"""Determines which members are connected, and how many failures the cluster survives with these links.
+
+Two members exchange raft messages if either can dial the other. Snapshots and lease renewals are sent only on
+connections that their sender has dialled.
+"""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.rules.volumes import can_replace_full_member
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.operations.doctor.observations import Member, Observations
+
+PEER_NETWORK: Final = "the network, the firewall and the certificates between the peer ports"
+# The failures that nine members survive. This limit bounds the number of combinations to try.
+FAILURES_MAX: Final = 4
+
+
+def dials(one: Member, other: Member) -> bool | None:
+    """Return whether `one` reaches the peer port of `other`; None if `one` sent no metrics."""
+    if other.has_foreign_peer_url:
+        return False
+    return None if one.metrics is None else other.id in one.metrics.connected_peers
+
+
+def _follows(one: Member, other: Member) -> bool:
+    return one.contact is not None and one.contact.is_confirmed and one.contact.view.leader_id == other.id
+
+
+def is_linked(one: Member, other: Member) -> bool | None:
+    """Return whether two members exchange raft messages; None if missing metrics leave that unknown."""
+    both = (dials(one, other), dials(other, one))
+    if any(both) or _follows(one, other) or _follows(other, one):
+        return True
+    return None if None in both else False
+
+
+def is_isolated(member: Member, seen: Observations) -> bool:
+    """Return whether a member has no link to any other member. False if no other member sent metrics."""
+    others = [one for one in seen.members if one is not member]
+    return any(one.metrics for one in others) and not any(is_linked(member, one) for one in others)
+
+
+def failures_survived(
+    voters: Sequence[Member], full: Sequence[Member], leader_id: int, majority: int
+) -> int | None:
+    """Return how many voters may fail, in any combination; None if that depends on an unknown link.
+
+    Args:
+        voters: the voters that can be part of a quorum.
+        full: the voters with a full volume. They do not help the quorum, but can stop all writes.
+    """
+    links = {(one.id, other.id): is_linked(one, other) for one, other in combinations(voters, 2)}
+
+    def is_alarm_raised(running_ids: set[int]) -> bool:
+        running = [one for one in voters if one.id in running_ids]
+        return any(_raises_alarm(one, running, majority) for one in full)
+
+    def survived(*, if_unknown: bool) -> int:
+        neighbours: dict[int, set[int]] = {one.id: set() for one in voters}
+        for (one, other), is_up in links.items():
+            if is_up or (is_up is None and if_unknown):
+                neighbours[one].add(other)
+                neighbours[other].add(one)
+        for count in range(1, FAILURES_MAX + 1):
+            rests = [neighbours.keys() - set(failed) for failed in combinations(neighbours, count)]
+            if not rests or not all(_can_write(rest, neighbours, leader_id, majority) for rest in rests):
+                return count - 1
+            if any(is_alarm_raised(rest) for rest in rests):
+                return count - 1
+        return FAILURES_MAX
+
+    return survived(if_unknown=False) or (None if survived(if_unknown=True) else 0)
+
+
+def _raises_alarm(full: Member, running: Sequence[Member], majority: int) -> bool:
+    """Return whether a member with a full volume raises NOSPACE because the quorum seems to need it.
+
+    The member decides by its own connections, so it does that even if the running voters have a quorum.
+    """
+    others = sum(bool(dials(full, one)) and can_replace_full_member(one) for one in running)
+    return others < majority and any(is_linked(full, one) for one in running)
+
+
+def _can_write(running: set[int], neighbours: dict[int, set[int]], leader_id: int, majority: int) -> bool:
+    """Return whether the running voters are certain to keep their leader or elect a new one."""
+
+    def has_majority(member_id: int, among: set[int]) -> bool:
+        return 1 + len(neighbours[member_id] & among) >= majority
+
+    if leader_id in running:  # the leader's neighbours have its whole log, so any of them can be elected
+        candidates = {leader_id} | (neighbours[leader_id] & running)
+        if any(has_majority(one, running) for one in candidates):
+            return True
+    # Assume the worst: a voter that cannot win an election may have the longest log and deny all votes.
+    while losers := {one for one in running if not has_majority(one, running)}:
+        running = running - losers
+    return bool(running)

@@ -1,0 +1,157 @@
+"""Rules about individual members that are down, waiting, cut off or lagging, and about learners."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.rules.backup import is_backup_learner
+from etcdpy.operations.doctor.rules.identity import refused_members
+from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
+from etcdpy.operations.doctor.rules.quorum import State, entries_behind, find_quorum, state_of
+from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
+from etcdpy.state.cluster.urls import BadUrl, Url
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.operations.doctor.causes import Failure
+    from etcdpy.operations.doctor.observations import Member, Observations
+
+_ALL_CHECKS: Final = "the data, volume, flags and version"
+_START: Final = "Read the end of its log, and start it with its data directory."
+# Remedies for a member that neither doctor nor its peers can reach, by the cause of the connection failure.
+_DOWN_REMEDIES: Final = {
+    Cause.CLOSED_PORT: _START,
+    Cause.WRONG_URL: _START,
+    Cause.UNKNOWN_NAME: f"{_START} The name of a stopped container or pod does not resolve. If it runs, its "
+    "log says what it waits for.",
+    Cause.NO_ROUTE: f"Check that its machine runs and can be reached. {_START}",
+    Cause.NO_RESPONSE: "It is frozen or overloaded. Read its log, and restart it with its data directory.",
+}
+
+
+def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report each member that is down, waiting, cut off or lagging, or that cannot be examined."""
+    refused = refused_members(seen)
+    for member in seen.members:
+        state, contact = state_of(member, seen), member.contact
+        if member.id in refused or state is State.STRAY:
+            continue  # the rules in `identity` report this member
+        if state is State.WAITING:
+            yield _waiting(member, seen)
+        elif contact is None:
+            if not member.is_learner:
+                yield _unstarted(member, seen)
+        elif contact.failure is not None:
+            without_connection = _down if state is State.DOWN else _unreachable
+            yield without_connection(member, contact.url, contact.failure, seen)
+        elif state is State.CUT_OFF:
+            text = "responds to clients, but has no contact with the leader."
+            remedy = f"Check {PEER_NETWORK}. Its log has the errors. Do not force a new cluster."
+            yield _warning(member, "cut-off-member", text, remedy)
+        elif state is State.LAGS:
+            behind = entries_behind(member, seen) or seen.committed_before - contact.applied_before
+            remedy = "Wait if it has just started. Otherwise check its disk, CPU and network."
+            yield _warning(member, "lagging-member", f"is {behind:,} entries behind.", remedy)
+        elif state is State.UNREACHABLE:
+            remedy = "Pass its URL in --endpoints, and a user with the role root."
+            yield _warning(member, "not-examined", f"was not examined: {contact.refusal}.", remedy)
+        if contact is not None and contact.failure is None and contact.status is None:
+            yield Unchecked("alarms, size, history and version", contact.refusal, member.label)
+
+
+def _waiting(member: Member, seen: Observations) -> Finding:
+    if member.peer_answer is not None and member.peer_answer.is_empty:
+        text = "runs without data, and waits to join."
+        remedy = (
+            "Do not start it again: its log says what it waits for. If its volume is only not mounted, stop "
+            "it now and mount that, because joining removes the old member for good."
+        )
+    elif find_quorum(seen).is_confirmed is False:
+        text = "runs, and serves clients only when it has joined and there is a quorum."
+        remedy = "Leave it running, and bring the other members back. Its log says what it waits for."
+    else:
+        text = "runs, but serves no clients: it is starting, waits to join, or does not reach the leader."
+        remedy = f"Leave it running: its log says what it waits for. If that lasts, check {PEER_NETWORK}."
+    failure = member.contact.failure if member.contact else None
+    cause = failure.cause if failure else ""
+    return Finding(Level.WARNING, "waiting-member", f"{member.label} {text}", remedy, (member.id,), cause)
+
+
+def _unstarted(member: Member, seen: Observations) -> Finding:
+    # Without one of these flags, the member would bootstrap a cluster of its own.
+    start = "Start it with that peer URL, and with --join or --initial-cluster-state=existing."
+    if find_quorum(seen).is_confirmed:
+        remedy = f"{start} If it is not needed, remove it for good: etcdpyctl member remove {member.id:x}"
+    else:
+        remedy = f"{start} Without a quorum it cannot be removed."
+    text = f"was added at {','.join(member.peer_urls)} but has never started. It counts as a failed voter."
+    return _warning(member, "unstarted-member", text, remedy)
+
+
+def _down(member: Member, url: str, failure: Failure, seen: Observations) -> Finding:
+    # Without a quorum, the members that respond may be the ones that are cut off.
+    is_certain = any(one.metrics for one in seen.members) and (
+        find_quorum(seen).is_confirmed or failure.cause is Cause.CLOSED_PORT
+    )
+    doubt = "" if is_certain else ", or cannot be reached from here"
+    text = f"{member.label} ({member.id:x}) is down{doubt}. {url}: {failure.text}."
+    remedy = _DOWN_REMEDIES.get(failure.cause, f"No member is connected to it. {failure.remedy}")
+    if not member.is_learner:
+        remedy += " Stop no other member meanwhile."
+    if find_quorum(seen).is_confirmed and not is_backup_learner(member, seen):
+        remedy += (
+            " Only if its data is lost, not just unmounted, start it with an empty directory and --join."
+        )
+    return Finding(Level.WARNING, "dead-member", text, remedy, (member.id,), failure.cause)
+
+
+def _unreachable(member: Member, url: str, failure: Failure, seen: Observations) -> Finding | Unchecked:
+    if failure.cause is Cause.UNKNOWN_NAME and _is_peer_host(url, member):
+        reason = "only the members resolve the name, as in a network of containers; add the published address"
+        return Unchecked(_ALL_CHECKS, f"{reason} to --endpoints", member.label)
+    remedy = failure.remedy
+    if failure.cause in (Cause.CLOSED_PORT, Cause.NO_ROUTE):
+        remedy = "Wait if it has just started. Otherwise check its --advertise-client-urls and the firewall."
+    remedy += " If it has another address from here, add that to --endpoints."
+    text = f"{member.label} runs, but {url} fails: {failure.text}."
+    return Finding(Level.WARNING, "unreachable-member", text, remedy, (member.id,), failure.cause)
+
+
+def _is_peer_host(url: str, member: Member) -> bool:
+    """Return whether a client URL has the same host as a peer URL, so that the peers can resolve it."""
+    try:
+        return Url.parse(url).host in {Url.parse(one).host for one in member.peer_urls}
+    except BadUrl:
+        return False
+
+
+def check_learners(seen: Observations) -> Iterator[Finding]:
+    """Report each learner except a backup learner: learners should be promoted once they catch up."""
+    for member in seen.members:
+        if not member.is_learner or is_backup_learner(member, seen):
+            continue
+        state = state_of(member, seen)
+        if not find_quorum(seen).is_confirmed:
+            text, remedy = "is a learner.", "Without a quorum it can be neither promoted nor removed."
+        elif state is State.WORKS and _can_vote(member, seen):
+            text = "is a learner that has caught up, but does not vote."
+            remedy = f"Promote it: etcdpyctl member promote {member.id:x}"
+        else:
+            what = {State.UNSTARTED: "has never started", State.UNREACHABLE: "was not examined"}
+            text = f"is a learner that {what.get(state, 'has a problem')}."
+            remove = f"etcdpyctl member remove {member.id:x}"
+            remedy = f"Promote it only when it works and has caught up. If it is not needed: {remove}"
+        yield _warning(member, "learner", text, remedy)
+
+
+def _can_vote(learner: Member, seen: Observations) -> bool:
+    """Return whether a learner is connected and has enough space for the data."""
+    size = max(one.status.dbSize for one in seen.members if one.status)
+    return not (is_isolated(learner, seen) or has_full_volume(learner) or 0 < quota_bytes(learner) <= size)
+
+
+def _warning(member: Member, code: str, text: str, remedy: str) -> Finding:
+    return Finding(Level.WARNING, code, f"{member.label} {text}", remedy, (member.id,))

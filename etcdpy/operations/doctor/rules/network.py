@@ -1,0 +1,75 @@
+"""The rule about missing connections between members that respond."""
+
+from __future__ import annotations
+
+import shlex
+from itertools import combinations
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.rules.identity import refused_members
+from etcdpy.operations.doctor.rules.links import PEER_NETWORK, dials, is_isolated
+from etcdpy.operations.doctor.rules.quorum import State, state_of
+from etcdpy.state.cluster.urls import BadUrl, parse_urls
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.operations.doctor.observations import Member, Observations
+
+
+def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report members that no peer can dial, and other broken links between responding members."""
+    # Isolated, rejected and stray members have their own findings, and reconnecting them can be harmful.
+    refused = refused_members(seen)
+    connected = [
+        one
+        for one in seen.members
+        if not (is_isolated(one, seen) or one.id in refused or state_of(one, seen) is State.STRAY)
+    ]
+    members = [one for one in connected if one.metrics]
+    undialled = [
+        member
+        for member in members
+        if {dials(one, member) for one in members if one is not member} == {False}
+    ]
+    yield from map(_wrong_peer_url, undialled)
+    for pair in combinations(members, 2):
+        failing = [(one, other) for one, other in (pair, pair[::-1]) if not dials(one, other)]
+        if any(other not in undialled for _, other in failing):
+            text = " ".join(f"{a.label} cannot connect to {b.label} at {_urls(b)}." for a, b in failing)
+            remedy = f"Check {PEER_NETWORK}. The logs have the errors. Stop no member meanwhile."
+            yield Finding(Level.WARNING, "broken-link", text, remedy, (pair[0].id, pair[1].id))
+    silent = [one for one in connected if not one.metrics]
+    if len(silent) > 1:
+        names = ", ".join(one.label for one in silent)
+        yield Unchecked(f"the connections between {names}", "their metrics were not read")
+
+
+def _wrong_peer_url(member: Member) -> Finding:
+    assert member.metrics is not None
+    listening = member.metrics.flags.get("listen-peer-urls")
+    text = f"No member can connect to {member.label} at its peer URL {_urls(member)}"
+    text += f"; it listens at {listening}." if listening else "."
+    text += " It cannot receive a snapshot, and as the leader it gets no lease renewals from the others."
+    remedy = f"If that URL is right, check {PEER_NETWORK}. "
+    if advertised := _other_advertised_urls(member):
+        remedy += "If its --initial-advertise-peer-urls is right (it applies only at the first start)"
+        remedy += f": etcdpyctl member update {member.id:x} --peer-urls={shlex.quote(advertised)}"
+    else:
+        remedy += f"Otherwise set the right one with `member update {member.id:x} --peer-urls=URL`."
+    return Finding(Level.WARNING, "wrong-peer-url", text, remedy, (member.id,))
+
+
+def _other_advertised_urls(member: Member) -> str:
+    """Return `--initial-advertise-peer-urls` if it differs from both the registered URLs and the default."""
+    assert member.metrics is not None
+    try:
+        urls = parse_urls(member.metrics.flags.get("initial-advertise-peer-urls", "").split(","))
+    except BadUrl:
+        return ""
+    return "" if set(urls) in (set(member.peer_urls), {"http://localhost:2380"}) else ",".join(urls)
+
+
+def _urls(member: Member) -> str:
+    return ",".join(member.peer_urls)

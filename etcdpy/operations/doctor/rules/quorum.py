@@ -1,0 +1,204 @@
+"""Derives the state of each member and of the quorum, which several rules and the summary need."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.rules.links import failures_survived, is_isolated, is_linked
+from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
+
+if TYPE_CHECKING:
+    from etcdpy.operations.doctor.observations import Contact, Member, Observations
+
+# Failures that mark a member as down if no metrics are available. Other causes imply that a server responded.
+_MAYBE_DOWN: Final = (Cause.UNKNOWN_NAME, Cause.CLOSED_PORT, Cause.NO_ROUTE, Cause.WRONG_URL)
+# A member lags if it is more than LAG_ENTRIES behind and does not catch up within LAG_S.
+LAG_ENTRIES: Final = 1000
+LAG_S: Final = 1.0
+
+
+class State(Enum):
+    """The state of a member, as far as doctor can determine it."""
+
+    WORKS = auto()
+    LAGS = auto()
+    UNREACHABLE = auto()
+    """The member runs, but cannot be examined from this machine."""
+    CUT_OFF = auto()
+    """The member responds to clients, but is not part of a quorum."""
+    WAITING = auto()
+    """The process runs but serves no clients, because it is waiting to join or for a quorum."""
+    STRAY = auto()
+    """The member runs in a different cluster, or under a different leader."""
+    DOWN = auto()
+    UNSTARTED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Quorum:
+    """The state of the voting members.
+
+    Attributes:
+        is_confirmed: whether a linearizable read succeeded; None if no member could attempt one.
+        spare: working voters minus the majority, so negative without a quorum; None without a member list.
+        survives: how many more voters may fail, in any combination; None if unknown or if writes already
+            fail.
+    """
+
+    is_confirmed: bool | None
+    voters: int
+    working: int
+    spare: int | None
+    leader_id: int
+    survives: int | None
+
+
+def find_quorum(seen: Observations) -> Quorum:
+    """Count the working voters, find the leader, and compute how many more voters may fail."""
+    is_confirmed = _is_confirmed(seen)
+    voters = [member for member in seen.members if not member.is_learner]
+    working = sum(state_of(one, seen) in (State.WORKS, State.LAGS, State.UNREACHABLE) for one in voters)
+    majority = len(voters) // 2 + 1
+    if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
+        working = max(working, majority)
+    own = [one for one in seen.members if state_of(one, seen) is not State.STRAY]
+    statuses = [one.status for one in own if one.status is not None and one.status.leader]
+    leader_id = max(statuses, key=lambda one: one.raftTerm).leader if statuses and is_confirmed else 0
+    spare = None if seen.member_list_problem or not voters else working - majority
+    survives = None
+    if (
+        is_confirmed
+        and spare is not None
+        and len(find_sides(seen)) < 2
+        and not any(map(_refuses_writes, own))
+    ):
+        able = [one for one in voters if _can_stand_in(one, leader_id, seen)]
+        survives = failures_survived(able, list(filter(has_full_volume, voters)), leader_id, majority)
+    return Quorum(is_confirmed, len(voters), working, spare, leader_id, survives)
+
+
+def _refuses_writes(member: Member) -> bool:
+    status = member.status
+    return status is not None and (
+        any("alarm:" in error for error in status.errors) or 0 < quota_bytes(member) <= status.dbSize
+    )
+
+
+def _can_stand_in(member: Member, leader_id: int, seen: Observations) -> bool:
+    """Return whether a voter can be part of a quorum, as far as its connections allow."""
+    state = state_of(member, seen)
+    if has_full_volume(member) or state not in (State.WORKS, State.LAGS, State.UNREACHABLE, State.CUT_OFF):
+        return False
+    if state is State.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
+        # Unless a broken link to the leader explains the failed read, it would fail under a new leader too.
+        return any(one.id == leader_id and is_linked(member, one) is False for one in seen.members)
+    return True
+
+
+def find_sides(seen: Observations) -> list[list[Contact]]:
+    """Group the contacts that accept writes by leader and term. The group that lists `seen.members` is first.
+
+    A contact whose leader changed during the examination counts only if another group's member list omits it,
+    which proves a split.
+    """
+    contacts = own_contacts(seen)
+    confirmed = [one for one in contacts if one.is_confirmed]
+    certain = [one for one in confirmed if one.is_steady and one.has_leader]
+    certain += [one for one in contacts if not one.is_confirmed and _has_left(one, confirmed)]
+    sides: defaultdict[tuple[int, int], list[Contact]] = defaultdict(list)
+    for one in certain:
+        sides[one.view.leader_id, one.view.term].append(one)
+    for one in sorted(confirmed, key=lambda one: not one.has_leader):
+        if one not in certain and any(_omits(other, one) for other in certain):
+            alike = (key for key, side in sides.items() if side[0].view.members == one.view.members)
+            sides[next(alike, (one.view.leader_id, one.view.term))].append(one)
+    ids = {member.id for member in seen.members}
+    return sorted(sides.values(), key=lambda side: ({one.ID for one in side[0].listed} != ids, -len(side)))
+
+
+def _has_left(contact: Contact, confirmed: list[Contact]) -> bool:
+    """Return whether a member leads as the only voter in its own list, while other members have a quorum."""
+    own_id, voters = contact.member_id, [one.ID for one in contact.listed if not one.isLearner]
+    leads_alone = voters == [own_id] and contact.view.leader_id == own_id
+    return leads_alone and any(_omits(contact, one) and one.view.leader_id != own_id for one in confirmed)
+
+
+def _omits(contact: Contact, other: Contact) -> bool:
+    return bool(contact.listed) and all(other.member_id != one.ID for one in contact.listed)
+
+
+def own_contacts(seen: Observations) -> list[Contact]:
+    """Return what was observed at each client URL, given or discovered, that serves the examined cluster."""
+    contacts = (*(member.contact for member in seen.members if member.contact), *seen.endpoints)
+    own = [one for one in contacts if one.status and seen.cluster_id in (0, one.status.header.cluster_id)]
+    return list({(one.url, one.member_id): one for one in own}.values())
+
+
+def other_cluster_of(member: Member, seen: Observations) -> int:
+    """Return the id of a different cluster that responds at a disconnected member's URLs, or 0."""
+    if _is_dialled(member, seen):
+        return 0
+    at_peer_url = member.peer_answer.cluster_id if member.peer_answer else 0
+    if at_peer_url not in (0, seen.cluster_id):
+        return at_peer_url
+    return member.contact.other_cluster_id if member.contact else 0
+
+
+def _is_confirmed(seen: Observations) -> bool | None:
+    contacts = [member.contact for member in seen.members if member.contact is not None]
+    reads = [contact.read_s for contact in contacts if contact.read_s is not None]
+    if reads:
+        return min(reads) < math.inf
+    # Without a quorum the login fails, so there is no status. If metrics are missing too, use the endpoints.
+    leaders = [one.has_leader for one in contacts or seen.endpoints if one.has_leader is not None]
+    return False if leaders and not any(leaders) else None
+
+
+def state_of(member: Member, seen: Observations) -> State:
+    """Return the state of a member. Without a quorum, every member that responds counts as working."""
+    contact = member.contact
+    if other_cluster_of(member, seen) or any(contact in side for side in find_sides(seen)[1:]):
+        return State.STRAY
+    if contact is None:
+        return State.WAITING if member.peer_answer else State.UNSTARTED
+    if contact.failure is not None:
+        return _state_without_connection(member, contact.failure.cause, seen)
+    if not _is_confirmed(seen):
+        return State.WORKS
+    if not contact.is_confirmed and (contact.has_leader is False or is_isolated(member, seen)):
+        return State.CUT_OFF
+    if contact.status is None:
+        return State.UNREACHABLE
+    if contact.read_s is None:
+        return State.LAGS if entries_behind(member, seen) > LAG_ENTRIES else State.WORKS
+    if contact.read_s == math.inf:
+        return State.LAGS if entries_behind(member, seen) else State.CUT_OFF
+    was_behind = seen.committed_before - contact.applied_before > LAG_ENTRIES
+    return State.LAGS if was_behind and contact.read_s > LAG_S else State.WORKS
+
+
+def _state_without_connection(member: Member, cause: Cause, seen: Observations) -> State:
+    """Infer the state of an unreachable member from its peer port and from its peers' metrics."""
+    absent = State.WAITING if member.peer_answer else State.DOWN
+    if cause is Cause.NO_RESPONSE:  # the connections of a frozen member stay open for some time
+        return absent
+    if _is_dialled(member, seen):
+        is_waiting = cause is Cause.CLOSED_PORT and _is_confirmed(seen) is False
+        return State.WAITING if is_waiting else State.UNREACHABLE
+    is_leader = any(one.status is not None and one.status.leader == member.id for one in seen.members)
+    may_run = cause not in _MAYBE_DOWN or (is_leader and _is_confirmed(seen))
+    return State.UNREACHABLE if may_run and not any(one.metrics for one in seen.members) else absent
+
+
+def _is_dialled(member: Member, seen: Observations) -> bool:
+    return any(one.metrics and member.id in one.metrics.connected_peers for one in seen.members)
+
+
+def entries_behind(member: Member, seen: Observations) -> int:
+    """Return how many entries were committed before the examination but are not applied by a member."""
+    return 0 if member.status is None else max(seen.committed_before - member.status.raftAppliedIndex, 0)

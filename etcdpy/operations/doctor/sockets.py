@@ -1,0 +1,217 @@
+"""Raw socket connections to an endpoint, to fetch HTTP pages and certificates and to diagnose gRPC failures.
+
+No password or token is sent on them. All functions block, and all have timeouts.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+import ssl
+import time
+from contextlib import closing
+from dataclasses import dataclass
+from email.utils import mktime_tz, parsedate_tz
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client.settings import Endpoint, Tls
+from etcdpy.operations.doctor import threads
+from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
+from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
+from etcdpy.operations.doctor.observations import ClockOffset, Port
+from etcdpy.state.cluster.urls import is_loopback
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+# Even with --metrics=extensive, etcd's metrics are smaller than 1 MB.
+PAGE_BYTES_MAX: Final = 8 << 20
+_STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d (\d{3})")
+_LENGTH: Final = re.compile(rb"^content-length: *(\d{1,12})", re.IGNORECASE | re.MULTILINE)
+_CLUSTER_ID: Final = re.compile(rb"^x-etcd-cluster-id: *([0-9a-f]{1,16})", re.IGNORECASE | re.MULTILINE)
+_DATE: Final = re.compile(rb"^date: *(.*)$", re.IGNORECASE | re.MULTILINE)
+
+
+class PageNotFound(ConnectionError):
+    """The server has responded with the HTTP status 404."""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """An HTTP response: its body, the server's clock offset, and the cluster id that a peer port sends."""
+
+    text: str
+    clock: ClockOffset | None
+    cluster_id: int = 0
+
+
+class Dialer:
+    """Opens connections to one endpoint.
+
+    Attributes:
+        url: the endpoint's URL. For TCP, the scheme is `https` if the connections use TLS, otherwise `http`.
+    """
+
+    def __init__(self, endpoint: Endpoint, tls: Tls | None, timeout_s: float) -> None:
+        self.endpoint = endpoint
+        self.tls = tls or Tls()
+        self.timeout_s = timeout_s
+        self.is_secure = endpoint.is_secure(tls)
+        self.has_certificate = self.tls.cert is not None
+        if endpoint.is_unix:
+            self._authority = "localhost"
+            self.url = f"{endpoint.scheme}://{endpoint.path}"
+        else:
+            self._authority = endpoint.target
+            self.url = f"{'https' if self.is_secure else 'http'}://{endpoint.target}"
+
+    @property
+    def server_name(self) -> str:
+        """The host name that the server's certificate must match."""
+        return self.tls.server_name or self.endpoint.host.removesuffix(".") or "localhost"
+
+    def connect(self) -> socket.socket:
+        """Return a connection without TLS. Raises ConnectionFailed."""
+        errors: list[OSError] = []
+        for family, address in self._addresses():
+            connection = None
+            try:
+                connection = socket.socket(family)
+                connection.settimeout(self.timeout_s)
+                connection.connect(address)
+            except OSError as error:
+                errors.append(error)
+                if connection is not None:
+                    connection.close()
+            else:
+                return connection
+        # Prefer "connection refused" to errors from address families that this machine does not support.
+        closed = [one for one in errors if isinstance(one, ConnectionRefusedError | FileNotFoundError)]
+        raise ConnectionFailed(
+            Cause.CLOSED_PORT if closed else Cause.NO_ROUTE, error_reason((closed or errors)[0])
+        )
+
+    def _addresses(self) -> Iterator[tuple[int, str | tuple[object, ...]]]:
+        """Yield the addresses to try, until twice the timeout has passed."""
+        if self.endpoint.is_unix:
+            if not hasattr(socket, "AF_UNIX"):
+                raise ConnectionFailed(Cause.NO_ROUTE, "this system has no Unix sockets")
+            yield socket.AF_UNIX, self.endpoint.path
+            return
+        lookup = threads.start(
+            socket.getaddrinfo, self.endpoint.host, self.endpoint.port, 0, socket.SOCK_STREAM
+        )
+        try:
+            found = lookup.result(self.timeout_s)
+        except OSError as error:
+            raise ConnectionFailed(
+                Cause.UNKNOWN_NAME, error_reason(error) or "DNS does not respond"
+            ) from error
+        except ValueError as error:
+            raise ConnectionFailed(Cause.UNKNOWN_NAME, "it is not a valid name") from error
+        end = time.monotonic() + 2 * self.timeout_s
+        for family, _, _, _, address in found:
+            yield family, address
+            if time.monotonic() > end:
+                return
+
+    def connect_tls(self, *, verifies: bool, shows_certificate: bool, protocol: str) -> ssl.SSLSocket:
+        """Connect and complete the TLS handshake. Raises OSError, including ConnectionFailed and BadTls."""
+        context = unverified_context(self.tls if shows_certificate else None)
+        context.set_alpn_protocols([protocol])
+        with closing(self.connect()) as plain:
+            connection = context.wrap_socket(plain, server_hostname=self.server_name)
+        try:
+            if verifies:
+                verify(connection, self.tls, self.server_name)
+        except OSError:
+            connection.close()
+            raise
+        return connection
+
+    def get(self, path: str, timeout_s: float) -> Page:
+        """Fetch a page. Raises OSError, also for a status other than 200."""
+        if self.is_secure:
+            connection: socket.socket = self.connect_tls(
+                verifies=self.tls.verify, shows_certificate=True, protocol="http/1.1"
+            )
+        else:
+            connection = self.connect()
+        with connection:
+            sent_at = unix_s()
+            response = self._exchange(connection, path, timeout_s)
+            received_at = unix_s()
+        head, _, body = response.partition(b"\r\n\r\n")
+        status = _STATUS_LINE.match(head)
+        if status is None:
+            raise ConnectionError("this port serves no HTTP")
+        if status[1] != b"200":
+            kind = PageNotFound if status[1] == b"404" else ConnectionError
+            raise kind(f"{path} has the HTTP status {status[1].decode()}")
+        date = _parse_date(head)
+        # The server read its clock between these two times, and rounded it down to a whole second.
+        clock = None if date is None else ClockOffset(date - received_at, date + 1 - sent_at)
+        cluster = _CLUSTER_ID.search(head)
+        return Page(body.decode("utf-8", "replace"), clock, int(cluster[1], 16) if cluster else 0)
+
+    def _exchange(self, connection: socket.socket, path: str, timeout_s: float) -> bytes:
+        """Send an HTTP/1.0 request, so that the response is not chunked, and return the raw response."""
+        end = time.monotonic() + timeout_s
+        connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {self._authority}\r\n\r\n".encode())
+        response = bytearray()
+        while len(response) <= PAGE_BYTES_MAX:
+            if (left_s := end - time.monotonic()) <= 0:
+                raise TimeoutError("timed out")
+            connection.settimeout(left_s)
+            data = connection.recv(1 << 16)
+            response += data
+            if not data or not response.startswith(b"HTTP/"[: len(response)]) or _is_complete(response):
+                return bytes(response)
+        raise ConnectionError(f"{path} is larger than {PAGE_BYTES_MAX >> 20} MiB")
+
+    def inspect(self, *, as_stranger: bool) -> Port | None:
+        """Read the server's certificate without verifying it. Return None if the handshake fails.
+
+        Args:
+            as_stranger: omit the client certificate, to find out whether the server requires one.
+        """
+        try:
+            with self.connect_tls(
+                verifies=False, shows_certificate=not as_stranger, protocol="http/1.1"
+            ) as connection:
+                certificates = server_certificates(connection, self.tls)
+                # With TLS 1.3, the server rejects a client only after the handshake.
+                try:
+                    is_refused = not self._exchange(connection, "/version", self.timeout_s)
+                except (ssl.SSLError, ConnectionError):
+                    is_refused = True
+        except OSError:
+            return None
+        return Port(certificates=certificates, needs_certificate=is_refused)
+
+
+def is_local(url: str) -> bool:
+    """Return whether a valid URL is a loopback address, a wildcard address or a Unix socket."""
+    endpoint = Endpoint.parse(url)
+    return endpoint.is_unix or is_loopback(endpoint.host) or endpoint.host in ("0.0.0.0", "::")
+
+
+def unix_s() -> float:
+    """Return this machine's Unix time in seconds."""
+    return time.time_ns() / 1e9
+
+
+def _is_complete(response: bytearray) -> bool:
+    """Return whether the whole Content-Length has arrived. etcd's peer port closes only after 5 s."""
+    head_bytes = response.find(b"\r\n\r\n")
+    length = _LENGTH.search(response, 0, max(head_bytes, 0))
+    return length is not None and len(response) >= head_bytes + 4 + int(length[1])
+
+
+def _parse_date(head: bytes) -> int | None:
+    found = _DATE.search(head)
+    try:
+        parts = None if found is None else parsedate_tz(found[1].decode("ascii"))
+        return None if parts is None else mktime_tz(parts)
+    except (ValueError, OverflowError):
+        return None

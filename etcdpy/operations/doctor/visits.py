@@ -1,0 +1,170 @@
+"""Sends doctor's requests to one member, and fetches comparable hashes from several members."""
+
+from __future__ import annotations
+
+import math
+import time
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import Cancelled, DeadlineExceeded, EtcdError, Unavailable
+from etcdpy.operations.doctor import threads
+from etcdpy.operations.doctor.observations import Hash
+from etcdpy.operations.doctor.sources import AUTH_ERRORS
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.overload_pb2 import SlowedClientsRequest, SlowedClientsResponse
+from etcdpy.proto.sizes import human_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.operations.doctor.observations import Contact
+    from etcdpy.operations.doctor.sources import Source
+
+SLOWED_CLIENTS: Final = rpcs.UnaryRpc(
+    "/etcdpy.Overload/SlowedClients", SlowedClientsRequest, SlowedClientsResponse
+)
+NO_RESPONSE: Final = "no response in time"
+# Databases up to this size are compared even without `--hash`. Hashing that much takes about a second.
+SMALL_DATABASE_BYTES: Final = 32_000_000
+USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
+
+
+@dataclass(slots=True, eq=False)
+class Visit:
+    """The connection to one member, the responses collected so far, and the token to send."""
+
+    source: Source | None
+    contact: Contact
+    token: str = ""
+    is_examined: bool = False
+
+    def ask_status(self) -> None:
+        """Refresh the status. On failure keep the previous status, unless it is an authentication error."""
+        assert self.source is not None
+        try:
+            status = self.source.call(rpcs.STATUS, pb.StatusRequest(), self.token)
+        except EtcdError as error:
+            if self.contact.status is None or error.text in AUTH_ERRORS:
+                self.contact = replace(self.contact, status=None, refusal=error_text(error))
+        else:
+            self.contact = replace(self.contact, status=status, refusal="")
+
+    def list_members(self) -> str:
+        """Fetch the member's local member list, which needs no quorum. Return the error, or ""."""
+        assert self.source is not None
+        try:
+            self._keep_list(self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(), self.token).members)
+        except EtcdError as error:
+            return error_text(error)
+        return "" if self.contact.listed else "the endpoint is a proxy, or its member was removed"
+
+    def _keep_list(self, members: Sequence[pb.Member]) -> None:
+        is_own = any(self.contact.member_id == member.ID for member in members)
+        self.contact = replace(self.contact, listed=tuple(members) if is_own else ())
+
+    def _confirm_read(self) -> None:
+        """Perform a linearizable read. It reads the member list, which unlike keys works during any alarm."""
+        assert self.source is not None
+        started = time.monotonic()
+        try:
+            response = self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), self.token)
+        except EtcdError as error:
+            read_s = math.inf if isinstance(error, DeadlineExceeded | Unavailable | Cancelled) else None
+        else:
+            read_s = time.monotonic() - started
+            self._keep_list(response.members)
+        self.contact = replace(self.contact, read_s=read_s)
+
+    def examine(self) -> None:
+        """Perform a linearizable read, then refresh the status and fetch the metrics and other details."""
+        self.is_examined = True
+        if self.source is None:
+            return
+        if (status := self.contact.status) is not None:
+            self.contact = replace(
+                self.contact, applied_before=status.raftAppliedIndex, revision_before=status.header.revision
+            )
+            if not status.isLearner:  # learners reject linearizable reads
+                self._confirm_read()
+            self.ask_status()
+        self.contact = self.source.with_details(self.contact)
+        if self.contact.metrics is not None and self.contact.metrics.slowed_clients:
+            with suppress(EtcdError):  # only root may list the throttled clients
+                response = self.source.call(SLOWED_CLIENTS, SlowedClientsRequest(), self.token)
+                self.contact = replace(self.contact, slowed=tuple(response.clients))
+
+    def examine_again(self) -> None:
+        """Examine the member again if its read succeeded, and record whether its view has changed."""
+        if self.contact.is_confirmed:
+            view = self.contact.view
+            self.examine()
+            self.contact = replace(self.contact, is_steady=self.contact.view == view)
+
+    def measure_clock(self) -> None:
+        """Measure the member's clock offset more precisely."""
+        if self.source is not None:
+            self.contact = self.source.with_exact_clock(self.contact)
+
+
+def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
+    """Hash the voters' keys at a revision that all of them have. Retry once if a compaction interferes."""
+    missing = dict.fromkeys((one for one in visits if not one.contact.status), "it has sent no status")
+    voters = _voters(visits)
+    hashes = _hash_at_common_revision(voters)
+    if len(_revisions(hashes)) > 1:
+        # Use copies, because each visit must keep the status that was taken right after its read.
+        copies = [replace(visit) for visit in voters]
+        threads.map_at_once(Visit.ask_status, copies)
+        hashes = _hash_at_common_revision(copies)
+    return {**missing, **dict(zip(voters, hashes, strict=True))}
+
+
+def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit, Hash | str], str]:
+    """Hash the databases if they are small. Return the hashes, or the reason why they were not compared."""
+    voters = _voters(visits)
+    statuses = [one.contact.status for one in voters if one.contact.status]
+    if len(statuses) < 2:
+        return {}, ""
+    if not is_allowed:
+        return {}, f"only {USE_HASH}"
+    if max(status.dbSizeInUse for status in statuses) > SMALL_DATABASE_BYTES:
+        return {}, f"above {human_bytes(SMALL_DATABASE_BYTES)} only {USE_HASH}"
+    if len({status.version for status in statuses}) > 1:  # releases of etcd hash tombstones differently
+        return {}, f"between different versions only {USE_HASH}"
+    hashes = hash_all(voters)
+    problems = [f"a hash was refused: {one}" for one in hashes.values() if isinstance(one, str)]
+    if problems or len(_revisions(list(hashes.values()))) > 1:
+        return {}, next(iter(problems), "the members were at different revisions")
+    return hashes, ""
+
+
+def _voters(visits: list[Visit]) -> list[Visit]:
+    return [one for one in visits if one.contact.status and not one.contact.status.isLearner]
+
+
+def _revisions(hashes: list[Hash | str]) -> set[tuple[int, int]]:
+    return {(one.revision, one.compact_revision) for one in hashes if isinstance(one, Hash)}
+
+
+def _hash_at_common_revision(voters: list[Visit]) -> list[Hash | str]:
+    revisions = {visit.contact.status.header.revision for visit in voters if visit.contact.status}
+    revision = min(revisions, default=0)
+
+    def fetch(visit: Visit, wanted: int = revision) -> Hash | str:
+        assert visit.source is not None
+        try:
+            response = visit.source.call(rpcs.HASH_KV, pb.HashKVRequest(revision=wanted), visit.token)
+        except EtcdError as error:
+            # etcd 3.5 can hash the last compacted revision only when it is requested as revision 0.
+            return fetch(visit, 0) if wanted and "compacted" in error.text else error_text(error)
+        return Hash(wanted or response.header.revision, response.compact_revision, response.hash)
+
+    return threads.map_at_once(fetch, voters)
+
+
+def error_text(error: EtcdError) -> str:
+    """Return the message to show for a failed RPC."""
+    return NO_RESPONSE if isinstance(error, DeadlineExceeded) else error.text

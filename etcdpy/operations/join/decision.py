@@ -1,0 +1,379 @@
+"""Chooses the next step for a member without data, as a pure function of the survey results.
+
+A missing response never justifies a step: the silent member may be running, and may hold the only copy of the
+data. Three steps can do harm, and each requires evidence:
+
+- Bootstrapping. The initial members ("founders") derive their ids from the flags, so a founder that lost its
+  data would return under its old id without its vote and its log. All other founders must report that they
+  have no history.
+- Removing the old member. All other voters must be healthy, and each must be dialling this process to reach
+  the old member. A voter does that only if it has no connection to the old member and the old URL leads here.
+- Adopting the id of an unstarted voter. That voter may have voted before it published its URLs. This is
+  harmless if all other voters follow a leader and have applied all committed entries, or if there is only one
+  other voter, which every decision needs.
+
+A member that would harm the cluster is rejected before the first change. With too small a quota it would
+raise NOSPACE for all members, and as an unreachable learner it would block later joins.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.join.addresses import find_flaw, means_own_machine
+from etcdpy.state.cluster.bootstrap import Cluster
+from etcdpy.state.cluster.founding import Stage
+from etcdpy.state.cluster.urls import Url
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from etcdpy.state.cluster import Member
+    from etcdpy.state.cluster.founding import FoundingReport
+
+# The quota must exceed the database size by this margin: writes continue, and etcd counts pages differently.
+QUOTA_MARGIN_PERCENT = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Applicant:
+    """The settings of the member that wants to join.
+
+    Attributes:
+        founding: the cluster that it may bootstrap.
+        quota_bytes: negative for no quota.
+    """
+
+    name: str
+    peer_urls: tuple[str, ...]
+    learners_max: int = 1
+    founding: Cluster | None = None
+    client_urls: tuple[str, ...] = ()
+    quota_bytes: int = -1
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """The member list as reported by one member, sorted by id."""
+
+    cluster_id: int
+    members: tuple[Member, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Space:
+    """A member's database size and quota. The quota is negative if unlimited, and 0 if not reported."""
+
+    size_bytes: int
+    quota_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Dial:
+    """A member's attempt to open a raft stream to the member `target` at our peer port."""
+
+    cluster_id: int
+    caller: int
+    target: int
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """The results of one survey.
+
+    Attributes:
+        reports: the responses of the other founders and voters on their peer ports, by member id.
+        views: the member lists from the `--join` URLs and from peer ports. They may be stale.
+        confirmed: the member lists of the voters that have just served a linearizable read, by member id.
+        dials: the dials received in the last few seconds.
+        earlier_call: a dial, received at any time, from a member that is not a founder.
+        has_listened: whether the peer port has been open long enough for running members to dial it.
+        foreign_urls: the `--join` URLs that belong neither to a founder nor to another member without data.
+        occupied_url: a URL of this member, or of the member to replace, at which another process responds.
+        failure: why `--join` URLs returned no member list.
+        is_denied: whether that failure is a rejection of our credentials.
+        space: the sizes and quotas of the members that reported them.
+        remote_url: a peer URL of a voter on another machine.
+    """
+
+    reports: Mapping[int, FoundingReport] = field(default_factory=dict)
+    views: tuple[View, ...] = ()
+    confirmed: Mapping[int, View] = field(default_factory=dict)
+    dials: frozenset[Dial] = frozenset()
+    earlier_call: Dial | None = None
+    has_listened: bool = True
+    foreign_urls: tuple[str, ...] = ()
+    occupied_url: str = ""
+    failure: str = ""
+    is_denied: bool = False
+    space: tuple[Space, ...] = ()
+    remote_url: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """Bootstrap `cluster` as one of its initial members."""
+
+    cluster: Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Adopt:
+    """Start with an empty log as `cluster.local`, a member that was added but has never started."""
+
+    cluster: Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Add:
+    """Add a learner with our peer URLs."""
+
+    view: View
+
+
+@dataclass(frozen=True, slots=True)
+class Remove:
+    """Remove the member that has lost its data."""
+
+    view: View
+    member: Member
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Change nothing, and repeat the survey."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Refuse:
+    """Exit with an error, because the settings conflict with the cluster."""
+
+    reason: str
+
+
+Step = Found | Adopt | Add | Remove | Wait | Refuse
+
+
+def decide(applicant: Applicant, seen: Seen) -> Step:
+    """Return the next step."""
+    views = {*seen.views, *seen.confirmed.values()}
+    if not views:
+        return _without_cluster(applicant, seen)
+    cluster_ids = sorted({view.cluster_id for view in views})
+    if len(cluster_ids) > 1:
+        listed = " and ".join(f"{one:x}" for one in cluster_ids)
+        return Refuse(f"--join and --initial-cluster lead to different clusters: {listed}")
+    view, *differing = set(seen.confirmed.values()) or views
+    if differing:
+        return Wait("the members report different lists of members")
+    own = next((one for one in view.members if set(one.peer_urls) == set(applicant.peer_urls)), None)
+    conflict = _find_conflict(applicant, view, own)
+    if not seen.confirmed and (conflict or not _is_second_voter(view, own)):
+        return Wait(
+            f"cluster {view.cluster_id:x} has no quorum, or its peer ports cannot be reached from here"
+        )
+    if conflict:
+        return Refuse(conflict)
+    if seen.occupied_url:
+        return Wait(f"another process answers at {seen.occupied_url}; a running member is not replaced")
+    if refusal := _check_quota(applicant, seen.space):
+        return refusal
+    if own is None:
+        return _add(applicant, seen, view)
+    if own.client_urls:
+        return _replace(applicant, seen, view, own)
+    return _adopt(applicant, seen, view, own)
+
+
+def has_smaller_quota(applicant: Applicant, space: Iterable[Space]) -> bool:
+    """Return whether a member reports a larger quota than ours."""
+    own = applicant.quota_bytes
+    return own >= 0 and any(one.quota_bytes < 0 or one.quota_bytes > own for one in space)
+
+
+def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
+    if seen.is_denied:
+        return Refuse(seen.failure)
+    if applicant.founding is None:
+        return Wait(f"no member answers at the URLs of --join: {seen.failure}")
+    obstacle = _find_founding_obstacle(applicant.founding, seen)
+    return (
+        Wait(f"no cluster answers, and none is founded: {obstacle}")
+        if obstacle
+        else Found(applicant.founding)
+    )
+
+
+def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
+    """Return why the cluster must not be bootstrapped now, or "" if it may be."""
+    if silent := [one for one in cluster.others if one.id not in seen.reports]:
+        return f"no answer from {_names(silent)}"
+    for member in cluster.others:
+        report = seen.reports[member.id]
+        if report.stage is Stage.HISTORY:
+            return f"{_names([member])} belongs to an earlier cluster"
+        if (report.cluster_id, report.member_id) != (cluster.id, member.id):
+            return f"{_names([member])} has another --name, --initial-cluster or --initial-cluster-token"
+    if seen.occupied_url:
+        return f"another process answers at {seen.occupied_url}"
+    if seen.foreign_urls:
+        return (
+            f"--join has {', '.join(seen.foreign_urls)}, which is no client URL of a member in "
+            "--initial-cluster or of one that waits to join, and may belong to a member with data"
+        )
+    if (call := seen.earlier_call) is not None:
+        return (
+            f"member {call.caller:x} of the earlier cluster {call.cluster_id:x} has called this member and "
+            "may have the data. If that is lost or not wanted, stop that member and restart this one"
+        )
+    if called := [one for one in cluster.others if seen.reports[one.id].was_called]:
+        return f"a member of an earlier cluster has called {_names(called)}"
+    return "" if seen.has_listened else "members of an earlier cluster may still call"
+
+
+def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
+    """Return an error message if a member matches only our name or only our peer URLs, otherwise ""."""
+    for member in view.members:
+        urls = ",".join(member.peer_urls)
+        if member is own:
+            if member.name not in ("", applicant.name):
+                return (
+                    f'member {member.id:x} has the peer URL {urls}, but the name "{member.name}", not '
+                    f'"{applicant.name}": use its name to replace it, or another peer URL to join beside it'
+                )
+        elif member.name == applicant.name:
+            return (
+                f'member {member.id:x} has the name "{member.name}", but the peer URL {urls}, not '
+                f"{','.join(applicant.peer_urls)}: use another name, or remove that member"
+            )
+        elif not set(member.peer_urls).isdisjoint(applicant.peer_urls):
+            return (
+                f"member {member.id:x} has the peer URLs {urls}, which are only in part those of "
+                f"this member, {','.join(applicant.peer_urls)}"
+            )
+    return ""
+
+
+def _check_quota(applicant: Applicant, space: tuple[Space, ...]) -> Refuse | None:
+    """Reject a quota that cannot hold the data, unless no member has a larger quota.
+
+    Free pages count, because a member that replays the log instead of a snapshot grows to the same size.
+    """
+    size_bytes = max((one.size_bytes for one in space), default=0)
+    needed_bytes = size_bytes * (100 + QUOTA_MARGIN_PERCENT) // 100
+    is_known = any(one.quota_bytes for one in space)
+    if not 0 <= applicant.quota_bytes < needed_bytes or (
+        is_known and not has_smaller_quota(applicant, space)
+    ):
+        return None
+    return Refuse(
+        f"the quota of this member, {applicant.quota_bytes} bytes, is too small for the database of "
+        f"{size_bytes} bytes, and its NOSPACE alarm would stop all writes: set --quota-backend-bytes as on "
+        f"the other members, and to at least {needed_bytes}, or compact and defragment them first"
+    )
+
+
+def _check_peer_urls(applicant: Applicant, seen: Seen) -> Refuse | None:
+    for url in map(Url.parse, applicant.peer_urls):
+        flaw = find_flaw(url)
+        if not flaw and seen.remote_url and means_own_machine(url):
+            flaw = f"it does not lead to this machine from the member at {seen.remote_url}"
+        if flaw:
+            return Refuse(
+                f"this member would advertise the peer URL {url}, but {flaw}: set "
+                "--initial-advertise-peer-urls and --listen-peer-urls to an address that all members reach"
+            )
+    return None
+
+
+def _is_second_voter(view: View, own: Member | None) -> bool:
+    """Return whether we are the unstarted voter in a cluster of two, which has no quorum until we start."""
+    if own is None or own.is_learner or own.client_urls:
+        return False
+    return len(_other_voters(view, own)) == 1
+
+
+def _add(applicant: Applicant, seen: Seen, view: View) -> Step:
+    return (
+        _check_peer_urls(applicant, seen)
+        or _wait_for_place(applicant, view, None)
+        or _wait_for_size(applicant, seen)
+        or Add(view)
+    )
+
+
+def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
+    voters = _other_voters(view, old)
+    return (
+        _check_peer_urls(applicant, seen)  # check first, so that adding cannot fail after the removal
+        or _wait_for_health(seen, voters)
+        or _wait_for_dials(seen, view, old, voters)
+        or _wait_for_place(applicant, view, old)
+        or _wait_for_size(applicant, seen)
+        or Remove(view, old)
+    )
+
+
+def _adopt(applicant: Applicant, seen: Seen, view: View, own: Member) -> Step:
+    voters = _other_voters(view, own)
+    if own.is_learner:
+        voters = [one for one in voters if one.id in seen.confirmed]
+    elif not _is_second_voter(view, own):
+        # Ignore unstarted, empty founders. Two that missed the bootstrap would otherwise wait for each other.
+        voters = [one for one in voters if one.client_urls or not _is_empty(seen, one)]
+        if waiting := _wait_for_health(seen, voters):
+            return waiting
+    cluster = Cluster(view.cluster_id, view.members, replace(own, name=applicant.name))
+    return _wait_for_dials(seen, view, own, voters) or Adopt(cluster)
+
+
+def _wait_for_health(seen: Seen, voters: Iterable[Member]) -> Wait | None:
+    unhealthy = [one for one in voters if one.id not in seen.confirmed]
+    return Wait(f"all other voters must be healthy; waiting for {_names(unhealthy)}") if unhealthy else None
+
+
+def _wait_for_dials(seen: Seen, view: View, own: Member, voters: Iterable[Member]) -> Wait | None:
+    missing = [one for one in voters if Dial(view.cluster_id, one.id, own.id) not in seen.dials]
+    if not missing:
+        return None
+    return Wait(
+        f"no call from {_names(missing)} has arrived here: member {own.id:x} may be running elsewhere, or "
+        f"{','.join(own.peer_urls)} does not lead to this process"
+    )
+
+
+def _wait_for_place(applicant: Applicant, view: View, old: Member | None) -> Wait | None:
+    learners = [one for one in view.members if one.is_learner and one is not old]
+    if len(learners) < applicant.learners_max:
+        return None
+    return Wait(f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}")
+
+
+def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
+    """Wait for the database size before adding or removing a member.
+
+    Adopting an id skips this check, because a manually added member may lack the credentials to read the
+    size.
+    """
+    if seen.space or applicant.quota_bytes < 0:
+        return None
+    if seen.is_denied:
+        return Refuse(seen.failure)
+    return Wait(f"no member reports the size of its database: {seen.failure or 'Status fails'}")
+
+
+def _other_voters(view: View, own: Member) -> list[Member]:
+    return [one for one in view.members if not one.is_learner and one is not own]
+
+
+def _is_empty(seen: Seen, member: Member) -> bool:
+    return member.id in seen.reports and seen.reports[member.id].stage is Stage.EMPTY
+
+
+def _names(members: Iterable[Member]) -> str:
+    return ", ".join(
+        sorted(f"{one.name or format(one.id, 'x')} ({','.join(one.peer_urls)})" for one in members)
+    )

@@ -1,0 +1,121 @@
+"""Refuses to start with a leftover `--force-new-cluster` while another voter still has the cluster's data.
+
+The check runs before anything is changed. The member serves its peer port meanwhile, because the other
+members may have the flag too and run the same check.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
+from etcdpy.api.peer.initial_cluster import fetch_members
+from etcdpy.api.peer.port import local_address_of
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.operations.join.waiting_port import WaitingPort
+from etcdpy.server.force_flag import FORCED_NAME
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
+
+if TYPE_CHECKING:
+    from etcdpy.api.peer.tls import PeerTls
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.server.startup.bootstrap import StoredCluster
+    from etcdpy.state.cluster import Member
+
+WAIT_S = 30.0
+REQUEST_TIMEOUT_S = 2.0
+PAUSE_S = 0.1
+# Keep the port open this long after refusing, so that a peer running the same check also sees this member.
+LINGER_S = 1.0
+
+
+async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: StoredCluster) -> None:
+    """Wait up to `WAIT_S` until every other voter has reported that it has no data of this cluster.
+
+    Raises:
+        BootstrapError: a voter has the data.
+        OSError: one of the member's addresses cannot be bound.
+    """
+    if not stored.other_voters:
+        return
+    log.warn(
+        "--force-new-cluster was also set at the previous start; waiting for the other voters",
+        timeout=f"{WAIT_S:g}s",
+    )
+    ids = stored.identity
+    port = WaitingPort(
+        FoundingReport(Stage.HISTORY, ids.cluster_id, ids.member_id, config.client_urls), log, tls
+    )
+    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
+    client = HttpClient(None if tls is None else tls.client_context, local_address)
+    async with port.serving(config):
+        try:
+            voter = await _find_voter_with_data(client, stored)
+        finally:
+            await client.close()
+        if voter is None:
+            return
+        await asyncio.sleep(LINGER_S)
+    raise BootstrapError(
+        f"--force-new-cluster is still set from an earlier start, and member {voter.id:x} "
+        f"({','.join(voter.peer_urls)}) runs with the data of this cluster, or cannot be asked because of a "
+        "certificate. Forcing again would remove it and discard its newer writes. Remove the flag and start "
+        "again. To force anyway, delete "
+        f"{layout(config).wal_dir / FORCED_NAME}"
+    )
+
+
+async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Member | None:
+    async def ask(voter: Member) -> Member | None:
+        while (has_data := await _has_data(client, stored, voter)) is None:  # noqa: ASYNC110
+            await asyncio.sleep(PAUSE_S)
+        return voter if has_data else None
+
+    tasks = [asyncio.create_task(ask(voter)) for voter in stored.other_voters]
+    try:
+        with suppress(TimeoutError):
+            for answer in asyncio.as_completed(tasks, timeout=WAIT_S):
+                if (voter := await answer) is not None:
+                    return voter
+        return None
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) -> bool | None:
+    """Return whether a voter has data with our cluster id and history id; None if it does not respond.
+
+    If the voter runs but a certificate is rejected, assume that it has the data.
+    """
+    cluster_id = stored.identity.cluster_id
+    headers = identity_headers(cluster_id, stored.history_id)
+    for url in voter.peer_urls:
+        try:
+            answer = await client.request(
+                "GET", url, FOUNDING_PATH, headers=headers, seconds=REQUEST_TIMEOUT_S
+            )
+        except ssl.SSLError:
+            return True
+        except OSError:
+            continue
+        if answer.status == 401:
+            return True
+        if answer.status == 412 and answer.text == HISTORY_MISMATCH:
+            return False
+        report = FoundingReport.from_response(answer.status, answer.body)
+        if report.stage is not Stage.HISTORY:
+            return False
+        if report.cluster_id:
+            return report.cluster_id == cluster_id
+        # etcd and early etcdpy releases send no founding report, so use their member list.
+        if (running := await fetch_members(client, [url], REQUEST_TIMEOUT_S)) is not None:
+            return running.cluster_id == cluster_id
+    return None

@@ -1,0 +1,36 @@
+"""The cluster that a member with `--join` may bootstrap. A voter with data needs no other `join` module."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.config.validation import check_initial_cluster
+from etcdpy.config.value_types import ConfigError
+from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
+
+if TYPE_CHECKING:
+    from etcdpy.config.settings import Config
+    from etcdpy.state.cluster.bootstrap import Cluster
+
+
+def founding_cluster(config: Config) -> Cluster | None:
+    """Return the cluster that `--initial-cluster` describes; None if this member may not bootstrap it.
+
+    Raises:
+        BootstrapError, ConfigError: the flag is invalid.
+    """
+    if not config.has_initial_cluster or config.is_joining:
+        return None
+    urls_by_name = check_initial_cluster(config)
+    if config.name not in urls_by_name:
+        return None
+    return new_cluster(urls_by_name, config.initial_cluster_token, config.name)
+
+
+def is_founder(config: Config, member_id: int) -> bool:
+    """Return whether an id is that of an initial member. Added and replaced members have different ids."""
+    try:
+        cluster = founding_cluster(config)
+    except (BootstrapError, ConfigError):
+        return False  # a member with data does not need a valid --initial-cluster
+    return cluster is not None and cluster.local.id == member_id

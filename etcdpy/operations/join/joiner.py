@@ -1,0 +1,216 @@
+"""Executes the steps that `decision` chooses until the member can start, and then requests its promotion."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from contextlib import AsyncExitStack
+from typing import TYPE_CHECKING
+
+from etcdpy.api.peer.initial_cluster import is_version_reported, resolve_url
+from etcdpy.api.peer.port import local_address_of
+from etcdpy.client.errors import EtcdError
+from etcdpy.config.validation import check_initial_cluster
+from etcdpy.net.http1.client import HttpClient
+from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
+from etcdpy.operations.join.decision import (
+    Add,
+    Adopt,
+    Applicant,
+    Found,
+    Refuse,
+    Remove,
+    Wait,
+    decide,
+    has_smaller_quota,
+)
+from etcdpy.operations.join.founding import founding_cluster
+from etcdpy.operations.join.survey import Survey
+from etcdpy.operations.join.waiting_port import WaitingPort
+from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
+from etcdpy.state.cluster.bootstrap import BootstrapError, check_advertised_urls
+from etcdpy.state.cluster.founding import FoundingReport, Stage
+
+if TYPE_CHECKING:
+    from etcdpy.api.peer.tls import PeerTls
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.operations.join.decision import Seen
+    from etcdpy.server.member import Member
+    from etcdpy.state.cluster.bootstrap import Cluster
+
+PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 0.5
+REPEAT_LOG_S = 30.0
+
+
+async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Found | Adopt:
+    """Wait until a member without data can bootstrap a cluster, or has an id in an existing one.
+
+    Raises:
+        BootstrapError, ConfigError: the settings conflict with each other or with the cluster.
+        OSError: one of the member's addresses cannot be bound.
+    """
+    applicant, listed = await _read_settings(config)
+    ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
+    report = FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16))
+    port = WaitingPort(report, log, tls, applicant.founding)
+    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
+    async with AsyncExitStack() as stack:
+        api = ClusterApi(config, root_password, log)
+        stack.push_async_callback(api.close)
+        http = HttpClient(None if tls is None else tls.client_context, local_address)
+        stack.push_async_callback(http.close)
+        await stack.enter_async_context(port.serving(config))
+        place = await _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log).run()
+    if isinstance(place, Found) and (config.join_password or config.join_password_file) and not root_password:
+        log.warn(
+            "--join has a password, but the new cluster has no users and no authentication",
+            hint="restore a backup if the data was lost; otherwise enable authentication",
+        )
+    return place
+
+
+async def promote(member: Member, log: Logger, root_password: str) -> None:
+    """Request the promotion of a running learner until it is a voter. An operator may promote it meanwhile.
+
+    Raises:
+        ConfigError: a credentials file cannot be read.
+    """
+    waiting = _Waiting(log, "waiting for the promotion to a voter")
+    api = ClusterApi(member.config, root_password, log)
+    try:
+        while member.is_learner:
+            # The leader is preferred, because etcd before 3.7 forwards a promotion without the credentials.
+            leader = member.state.membership.get(member.leader_id)
+            listings = await api.list_members(api.usable_urls([leader] if leader else []))
+            if all(one.view is None for one in listings):
+                listings += await api.list_members(api.join_urls)
+            try:
+                # Retrying is harmless: the cluster refuses to promote a member that is already a voter.
+                await api.client_for(member.cluster_id, listings).member_promote(member.member_id)
+            except EtcdError as error:
+                if member.is_learner:
+                    await waiting.pause(describe_denial(error) if is_denial(error) else str(error))
+            else:
+                await asyncio.sleep(PAUSE_S_MIN)  # give this member time to apply the change
+    finally:
+        await api.close()
+    log.info("promoted to a voter", local_member_id=f"{member.member_id:x}")
+
+
+async def _read_settings(config: Config) -> tuple[Applicant, list[tuple[str, ...]]]:
+    """Return the applicant, and the peer URLs of each other member in `--initial-cluster`."""
+    urls_by_name = check_initial_cluster(config) if config.has_initial_cluster else {}
+    peer_urls: tuple[str, ...] = config.initial_advertise_peer_urls
+    founding = founding_cluster(config)
+    if founding is not None:
+        await asyncio.to_thread(check_advertised_urls, peer_urls, urls_by_name, config.name, resolve_url)
+        peer_urls = founding.local.peer_urls
+    listed: list[tuple[str, ...]] = [urls for name, urls in urls_by_name.items() if name != config.name]
+    quota_bytes = config.quota_backend_bytes or QUOTA_BYTES_DEFAULT
+    applicant = Applicant(
+        config.name, peer_urls, config.max_learners, founding, config.advertise_client_urls, quota_bytes
+    )
+    return applicant, listed
+
+
+class _Steps:
+    """The loop that surveys the cluster, decides and acts. Each change is followed by a new survey."""
+
+    def __init__(
+        self, applicant: Applicant, survey: Survey, api: ClusterApi, http: HttpClient, log: Logger
+    ) -> None:
+        self._applicant = applicant
+        self._survey = survey
+        self._api = api
+        self._http = http
+        self._log = log
+        self._waiting = _Waiting(log, "waiting to join a cluster")
+        self._is_compatible = False
+
+    async def run(self) -> Found | Adopt:
+        while True:
+            seen = await self._survey.look()
+            step = decide(self._applicant, seen)
+            if isinstance(step, Refuse):
+                raise BootstrapError(step.reason)
+            if isinstance(step, Wait):
+                await self._waiting.pause(step.reason)
+            elif isinstance(step, Found):
+                self._log.info("founding a cluster; no initial member has a history", **_ids(step.cluster))
+                return step
+            elif not self._is_compatible:
+                await self._check_versions(step)
+            elif isinstance(step, Adopt):
+                self._warn_about_quota(seen)
+                self._log.info("joining the cluster", **_ids(step.cluster))
+                return step
+            else:
+                await self._change(step)
+
+    def _warn_about_quota(self, seen: Seen) -> None:
+        quota_bytes = self._applicant.quota_bytes
+        if has_smaller_quota(self._applicant, seen.space):
+            self._log.warn(
+                "another member has a larger quota; the smallest one limits the whole cluster",
+                quota_size_bytes=quota_bytes,
+            )
+        elif not seen.space and quota_bytes >= 0:
+            self._log.warn("could not check that the quota holds the data", quota_size_bytes=quota_bytes)
+
+    async def _check_versions(self, step: Adopt | Add | Remove) -> None:
+        """Check the cluster version before changing anything. A new cluster briefly has no version."""
+        members = step.cluster.members if isinstance(step, Adopt) else step.view.members
+        others = [one for one in members if set(one.peer_urls) != set(self._applicant.peer_urls)]
+        self._is_compatible = await is_version_reported(self._http, others, self._log)
+        if not self._is_compatible:
+            await self._waiting.pause("no member reports the version of the cluster")
+
+    async def _change(self, step: Add | Remove) -> None:
+        """Send one membership change. After an error, the next survey decides whether to retry.
+
+        The cluster rejects a duplicate or delayed request: the peer URLs are taken, or the id is already
+        removed.
+        """
+        try:
+            client = self._api.client_for(step.view.cluster_id, self._survey.listings)
+            if isinstance(step, Remove):
+                await client.member_remove(step.member.id)
+                self._log.warn("removed the member that has lost its data", member_id=f"{step.member.id:x}")
+            else:
+                added = await client.member_add(self._applicant.peer_urls, learner=True)
+                self._log.info("added this member as a learner", member_id=f"{added.id:x}")
+        except EtcdError as error:
+            if is_denial(error):
+                raise BootstrapError(describe_denial(error)) from None
+            change = "remove the former member" if isinstance(step, Remove) else "add a learner"
+            await self._waiting.pause(f"the cluster does not {change} yet: {error}")
+        else:
+            self._waiting.reset()
+
+
+class _Waiting:
+    """Backs off between attempts, and logs the reason for waiting periodically and whenever it changes."""
+
+    def __init__(self, log: Logger, message: str) -> None:
+        self._log = log
+        self._message = message
+        self._reason = ""
+        self._logged_at = 0.0
+        self._pause_s = PAUSE_S_MIN
+
+    def reset(self) -> None:
+        """Reset the backoff after progress."""
+        self._pause_s = PAUSE_S_MIN
+
+    async def pause(self, reason: str) -> None:
+        now = asyncio.get_running_loop().time()
+        if reason != self._reason or now - self._logged_at >= REPEAT_LOG_S:
+            self._log.warn(self._message, reason=reason)
+            self._reason, self._logged_at = reason, now
+        await asyncio.sleep(self._pause_s)
+        self._pause_s = min(1.25 * self._pause_s, PAUSE_S_MAX)
+
+
+def _ids(cluster: Cluster) -> dict[str, str]:
+    return {"cluster_id": f"{cluster.id:x}", "local_member_id": f"{cluster.local.id:x}"}

@@ -1,0 +1,211 @@
+"""Collects what a member without data can observe of its cluster, without changing anything.
+
+Members are discovered through the client URLs of `--join` and the peer URLs of `--initial-cluster`. Their
+health is checked on the peer ports, which respond even without a quorum. The check is GET /downgrade/enabled,
+because every release of etcd and etcdpy performs a linearizable read for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import quote
+
+from etcdpy.api.peer.calls import try_urls
+from etcdpy.api.peer.initial_cluster import fetch_members
+from etcdpy.net.http1.name_lookups import find_addresses
+from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
+from etcdpy.operations.join.cluster_api import describe_denial, describe_failures, is_denial, valid_urls
+from etcdpy.operations.join.decision import Seen, View
+from etcdpy.operations.join.waiting_port import EMPTY_URLS
+from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from etcdpy.net.http1.client import HttpClient
+    from etcdpy.operations.join.cluster_api import ClusterApi, Listing
+    from etcdpy.operations.join.decision import Applicant
+    from etcdpy.operations.join.waiting_port import WaitingPort
+    from etcdpy.state.cluster import Member
+
+    Urls = tuple[str, ...]
+
+PEER_TIMEOUT_S = 2.0
+
+
+class _Answer(NamedTuple):
+    """The responses of one peer port. `is_healthy` means that `view` was read after a linearizable read."""
+
+    report: FoundingReport | None = None
+    view: View | None = None
+    is_healthy: bool = False
+
+
+class Survey:
+    """Queries the cluster's members each time `look` is called.
+
+    Args:
+        listed: the peer URLs in `--initial-cluster`, grouped by member and excluding this member.
+
+    Attributes:
+        listings: the result of calling MemberList on each client URL, from the latest `look`.
+    """
+
+    def __init__(
+        self,
+        applicant: Applicant,
+        listed: Sequence[Urls],
+        api: ClusterApi,
+        http: HttpClient,
+        port: WaitingPort,
+    ) -> None:
+        self._applicant = applicant
+        self._listed = listed
+        self._api = api
+        self._http = http
+        self._port = port
+        self._known: list[Member] = []
+        self.listings: list[Listing] = []
+
+    async def look(self) -> Seen:
+        """Query all known members and return the results."""
+        has_listened = self._port.has_listened
+        # Repeat while new members are discovered. They have not been queried yet, and would appear to be
+        # down.
+        while True:
+            asked = self._known
+            seen = await self._ask_all(asked, has_listened)
+            views = seen.confirmed.values() or seen.views
+            self._known = list({one: None for view in views for one in view.members}) or asked
+            if set(self._known) <= set(asked):
+                return seen
+
+    async def _ask_all(self, known: Sequence[Member], has_listened: bool) -> Seen:
+        own_urls = set(self._applicant.peer_urls)
+        voters = [one for one in known if not one.is_learner and own_urls.isdisjoint(one.peer_urls)]
+        peers = list(dict.fromkeys([*self._listed, *(one.peer_urls for one in voters)]))
+        self.listings, answers, taken = await asyncio.gather(
+            self._api.list_members([*self._api.join_urls, *self._api.usable_urls(known)]),
+            asyncio.gather(*map(self._ask_peer, peers)),
+            asyncio.gather(*map(self._is_taken, self._applicant.peer_urls)),
+        )
+        by_urls = dict(zip(peers, answers, strict=True))
+        founders = () if self._applicant.founding is None else self._applicant.founding.others
+        answered = {one.id: by_urls[one.peer_urls] for one in (*founders, *voters)}
+        reports = {id_: one.report for id_, one in answered.items() if one.report is not None}
+        joined = [one for one in self.listings if one.url in self._api.join_urls]
+        views = [one.view for one in joined] + [by_urls[urls].view for urls in self._listed]
+        occupied = [url for url, is_taken in zip(self._applicant.peer_urls, taken, strict=True) if is_taken]
+        occupied += self._running_at([one for one in known if set(one.peer_urls) == own_urls])
+        denial = next((one.error for one in joined if is_denial(one.error)), None)
+        space = await self._api.read_space(self.listings)
+        remote_url = await self._find_remote_url(voters)
+        return Seen(
+            reports=reports,
+            views=tuple(view for view in views if view is not None),
+            confirmed=_confirmed_views(voters, by_urls, {view.cluster_id for view in views if view}),
+            foreign_urls=await self._find_foreign_urls(reports),
+            dials=self._port.recent_dials(),
+            earlier_call=self._port.earlier_call,
+            has_listened=has_listened,
+            occupied_url=occupied[0] if occupied else "",
+            failure=describe_failures(joined) if denial is None else describe_denial(denial),
+            is_denied=denial is not None,
+            space=space,
+            remote_url=remote_url,
+        )
+
+    async def _find_remote_url(self, voters: Iterable[Member]) -> str:
+        """Return a peer URL of a voter on another machine, if this member advertises a local one."""
+        if any(map(means_own_machine, valid_urls(self._applicant.peer_urls))):
+            for url in valid_urls(text for one in voters for text in one.peer_urls):
+                if await is_elsewhere(url):
+                    return url
+        return ""
+
+    async def _ask_peer(self, urls: Urls) -> _Answer:
+        report = await self._fetch_report(urls)
+        if report is None or report.stage is not Stage.HISTORY:
+            return _Answer(report)
+        is_healthy = await try_urls(
+            self._http,
+            urls,
+            lambda url: self._http.request("GET", url, "/downgrade/enabled", seconds=PEER_TIMEOUT_S),
+            lambda status, body: status == 200 and body.strip() in (b"true", b"false"),
+        )
+        running = await fetch_members(self._http, urls, PEER_TIMEOUT_S)
+        if running is None:
+            return _Answer(report)
+        members = tuple(sorted(running.members, key=lambda member: member.id))
+        return _Answer(report, View(running.cluster_id, members), bool(is_healthy))
+
+    async def _fetch_report(self, urls: Urls) -> FoundingReport | None:
+        headers = {EMPTY_URLS: quote(",".join(self._applicant.client_urls), errors="replace")}
+        return await try_urls(
+            self._http,
+            urls,
+            lambda url: self._http.request("GET", url, FOUNDING_PATH, b"", headers, seconds=PEER_TIMEOUT_S),
+            FoundingReport.from_response,
+        )
+
+    async def _is_taken(self, own_url: str) -> bool:
+        """Return whether another process answers at one of our peer URLs."""
+        report = await self._fetch_report((own_url,))
+        return report is not None and report.process != self._port.report.process
+
+    def _running_at(self, former: Sequence[Member]) -> list[str]:
+        """Return the client URLs at which the member that we would replace may still be running."""
+        urls, ids = self._api.usable_urls(former), {one.id for one in former}
+        # If no member accepts our credentials, nothing can be removed, so report that error instead.
+        is_accepted = any(one.view is not None for one in self.listings)
+        return [
+            one.url
+            for one in self.listings
+            if one.member_id in ids
+            or (is_accepted and one.url in urls and one.view is None and one.is_answered)
+        ]
+
+    async def _find_foreign_urls(self, reports: Mapping[int, FoundingReport]) -> Urls:
+        """Return the `--join` URLs that belong neither to a founder nor to another member without data."""
+        cluster = self._applicant.founding
+        if cluster is None or any(one.id not in reports for one in cluster.others):
+            return self._api.required_urls
+        served: set[tuple[str, int]] = set()
+        for member in cluster.members:
+            urls = valid_urls(reports.get(member.id, self._port.report).client_urls)
+            hosts = await _addresses(url.host for url in (*urls, *valid_urls(member.peer_urls)))
+            served |= {(host, url.port) for host in hosts for url in urls}
+        return tuple(
+            [
+                url
+                for url in self._api.required_urls
+                if url not in self._port.empty_urls()
+                and served.isdisjoint((host, url.port) for host in await _addresses([url.host]))
+            ]
+        )
+
+
+def _confirmed_views(
+    voters: Iterable[Member], answers: Mapping[Urls, _Answer], cluster_ids: set[int]
+) -> dict[int, View]:
+    """Return the healthy voters' member lists, ignoring URLs that now lead to another member or cluster."""
+    confirmed = {}
+    for voter in voters:
+        report, view, is_healthy = answers[voter.peer_urls]
+        if report is None or view is None or not is_healthy or view.cluster_id not in cluster_ids:
+            continue
+        if report.member_id in (0, voter.id) and any(one.id == voter.id for one in view.members):
+            confirmed[voter.id] = view
+    return confirmed
+
+
+async def _addresses(hosts: Iterable[str]) -> set[str]:
+    """Return the hosts together with their IP addresses."""
+    found = set(hosts)
+    for host in tuple(found):
+        try:
+            found.update(await find_addresses(host))
+        except OSError:
+            continue
+    return found

@@ -1,0 +1,47 @@
+"""Split a large serialized message into parts that can be parsed separately."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from etcdpy.proto.wire.protobuf import decode_varint, field_bounds
+
+_VARINT: Final = 0
+_LENGTH_DELIMITED: Final = 2
+
+
+class FieldRun:
+    """Consecutive fields with the same number, from `start` to `end`. They parse as a message on their own.
+
+    Attributes:
+        content: the offset of the first field's content, after its tag and length.
+        count: the number of fields.
+    """
+
+    def __init__(self, number: int, start: int, content: int, end: int) -> None:
+        self.number = number
+        self.start = start
+        self.content = content
+        self.end = end
+        self.count = 1
+
+
+def field_runs(data: bytes, start: int, end: int, bytes_max: int) -> Iterator[FieldRun]:
+    """Split one of our own responses into runs of at most `bytes_max`. Only a single field may exceed it."""
+    run: FieldRun | None = None
+    while start < end:
+        tag, content = decode_varint(data, start)
+        if tag & 7 == _LENGTH_DELIMITED:
+            content, after = field_bounds(data, content, end)
+        else:
+            assert tag & 7 == _VARINT, f"a response has a field of wire type {tag & 7}"
+            after = decode_varint(data, content)[1]
+        if run is not None and run.number == tag >> 3 and after - run.start <= bytes_max:
+            run.end = after
+            run.count += 1
+        else:
+            if run is not None:
+                yield run
+            run = FieldRun(tag >> 3, start, content, after)
+        start = after
+    if run is not None:
+        yield run

@@ -1,0 +1,88 @@
+"""Password hashing with bcrypt, compatible with etcd.
+
+By design, hashing takes about fifty milliseconds of CPU time, so the hashing functions must run in a thread.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode, b64encode
+from hashlib import sha256
+from typing import Final
+
+from etcdpy.proto.names import encode_name
+from etcdpy.state.auth.errors import NoPasswordUser, PasswordTooLong
+
+PASSWORD_BYTES_MAX: Final = 72
+COST_DEFAULT: Final = 10
+COST_MIN, COST_MAX = 4, 31
+# The bcrypt revision that Go writes. Hashes of all revisions can be verified.
+_REVISION: Final = b"2a"
+_SALT_AND_HASH_LETTERS: Final = 53
+_HASH: Final = re.compile(rb"\$2[a-z]?\$[0-9]+\$[./A-Za-z0-9]{%d}" % _SALT_AND_HASH_LETTERS)
+
+
+def encode_password(password: str) -> bytes:
+    """Return the password as bytes. Raises PasswordTooLong if bcrypt would truncate it."""
+    data = password.encode()
+    if len(data) > PASSWORD_BYTES_MAX:
+        raise PasswordTooLong
+    return data
+
+
+def hash_password(password: bytes, cost: int) -> bytes:
+    """Return the bcrypt hash of a password, with a random salt."""
+    import bcrypt  # imported lazily to speed up startup, as most members have no users
+
+    return bcrypt.hashpw(password, bcrypt.gensalt(cost, _REVISION))
+
+
+def password_matches(password: str, hashed: bytes) -> bool:
+    """Return whether a password matches a hash.
+
+    Only the first 72 bytes are compared, because older releases truncated longer passwords when hashing.
+    """
+    import bcrypt
+
+    if not _HASH.fullmatch(hashed):  # bcrypt before 4.3 panics on a truncated hash
+        return False
+    try:
+        return bcrypt.checkpw(password.encode()[:PASSWORD_BYTES_MAX], hashed)
+    except ValueError:  # the revision or the cost is invalid
+        return False
+
+
+def dummy_hash(cost: int) -> bytes:
+    """Return a hash that matches no password, but takes as long to compare as a real one."""
+    return b"$%b$%02d$" % (_REVISION, cost) + b"." * _SALT_AND_HASH_LETTERS
+
+
+def password_id(hashed: bytes) -> str:
+    """Return an id for a password hash. It reveals nothing, because the hash has a random salt."""
+    return sha256(hashed).hexdigest()[:16]
+
+
+def effective_cost(cost: int) -> int:
+    """Return the value of `--bcrypt-cost`, or the default if bcrypt does not support it."""
+    return cost if COST_MIN <= cost <= COST_MAX else COST_DEFAULT
+
+
+def encode_hash(hashed: bytes) -> str:
+    """Encode a hash for the field `hashedPassword` of a log entry."""
+    return b64encode(hashed).decode()
+
+
+def decode_hash(password: str, hashed: str, cost: int) -> bytes:
+    """Return the password hash from a log entry.
+
+    Entries from etcd before 3.5 contain the plaintext password instead, which is hashed here.
+
+    Raises:
+        NoPasswordUser: the hash is not valid base64. etcd returns the same error.
+    """
+    if password and not hashed:
+        return hash_password(encode_name(password)[:PASSWORD_BYTES_MAX], cost)
+    try:
+        return b64decode(hashed, validate=True)
+    except ValueError:
+        raise NoPasswordUser from None

@@ -1,0 +1,496 @@
+"""The replicated auth state (users, roles and permissions), and the permission checks.
+
+Changes come from applied log entries and have the same result on every member. Each successful change, except
+enabling auth, increments the *auth revision*. A request that was authorized at an older revision is refused
+when it is applied, because its permission may have been revoked in the meantime.
+
+The state is stored in three backend buckets in etcd's format: `auth` (enabled, revision), `authUsers` and
+`authRoles`. It is also kept in memory, because every authenticated request needs it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Protocol
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.auth_pb2 import Permission, Role, User
+from etcdpy.proto.names import decode_name, encode_name, printable_name
+from etcdpy.state.auth import passwords
+from etcdpy.state.auth.errors import (
+    AuthFailed,
+    AuthNotEnabled,
+    AuthOldRevision,
+    CorruptAuth,
+    InvalidAuthMgmt,
+    InvalidAuthToken,
+    NoPasswordUser,
+    PermissionDenied,
+    PermissionNotGiven,
+    PermissionNotGranted,
+    RoleAlreadyExist,
+    RoleEmpty,
+    RoleNotFound,
+    RoleNotGranted,
+    RootRoleNotExist,
+    RootUserNotExist,
+    UserAlreadyExist,
+    UserEmpty,
+    UserNotFound,
+)
+from etcdpy.state.auth.permission_order import sort_permissions
+from etcdpy.state.auth.ranges import TO_THE_END, KeyRanges, is_valid_range
+from etcdpy.state.auth.tokens import NO_USER, AuthInfo
+from etcdpy.storage.backend import Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.state.auth.tokens import Tokens
+
+ROOT: Final = "root"
+"""Name of the admin user, which must exist while auth is enabled, and of the role with all permissions."""
+
+_ROOT: Final = ROOT.encode()
+
+ENABLED_KEY, REVISION_KEY = b"authEnabled", b"authRevision"
+FIRST_REVISION: Final = 1
+_BEARER: Final = "Bearer "
+_READING = (Permission.READ, Permission.READWRITE)
+_WRITING = (Permission.WRITE, Permission.READWRITE)
+# A role with at least this many permissions has its key ranges merged once and shared by all its users.
+SHARED_PERMISSIONS_MIN: Final = 32
+_ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
+
+
+class AuthBackend(Protocol):
+    """The part of the backend that `AuthStore` uses."""
+
+    def get(self, bucket: Bucket, key: bytes, /) -> bytes | None:
+        """Return the value of a key."""
+
+    def put(self, bucket: Bucket, key: bytes, value: bytes, /) -> None:
+        """Store a key and its value."""
+
+    def delete(self, bucket: Bucket, key: bytes, /) -> None:
+        """Delete a key."""
+
+    def items(self, bucket: Bucket, /) -> Iterable[tuple[bytes, bytes]]:
+        """Return all keys and values of a bucket, in key order."""
+
+
+class AuthStore:
+    """All users and roles of a cluster.
+
+    Attributes:
+        is_enabled: whether auth is enabled. While it is disabled, requests read no other auth state.
+        revision: the auth revision. It starts at 1 and counts changes to users, roles and permissions.
+        tokens: the token provider. It is preserved when a snapshot replaces the store.
+        visited: the number of users, roles and permissions visited, as a cost measure. The applier resets it.
+    """
+
+    def __init__(
+        self, backend: AuthBackend, tokens: Tokens, *, bcrypt_cost: int = passwords.COST_DEFAULT
+    ) -> None:
+        self._backend = backend
+        self.tokens = tokens
+        self.bcrypt_cost = passwords.effective_cost(bcrypt_cost)
+        self.is_enabled = backend.get(Bucket.AUTH, ENABLED_KEY) == b"\x01"
+        self.revision = int.from_bytes(backend.get(Bucket.AUTH, REVISION_KEY) or b"", "big")
+        try:
+            users = [User.FromString(value) for _, value in backend.items(Bucket.AUTH_USERS)]
+            roles = [Role.FromString(value) for _, value in backend.items(Bucket.AUTH_ROLES)]
+        except DecodeError as error:
+            raise CorruptAuth(f"a user or a role cannot be decoded: {error}") from error
+        self._users = {decode_name(user.name): user for user in users}
+        self._roles = {decode_name(role.name): role for role in roles}
+        self._admins = {name for name, user in self._users.items() if _ROOT in user.roles}
+        # Caches of (readable, writable) key ranges: per user, and per large role.
+        self._permitted: dict[str, tuple[KeyRanges, KeyRanges]] = {}
+        self._shared: dict[bytes, tuple[KeyRanges, KeyRanges]] = {}
+        self.visited = 0
+        if self.revision == 0:
+            self._increment_revision()
+        if self.is_enabled:
+            tokens.enable()
+
+    # Authentication.
+
+    def identify(self, token: str) -> AuthInfo:
+        """Return the user of a token.
+
+        Raises:
+            InvalidAuthToken: the token is unknown or has expired, or the user's password has been changed.
+        """
+        info = self.tokens.identify(token.removeprefix(_BEARER), self.revision)
+        if info is None:
+            raise InvalidAuthToken
+        if info.password_id:
+            user = self._users.get(info.username)
+            if user is not None and info.password_id != passwords.password_id(user.password):
+                raise InvalidAuthToken
+        return info
+
+    def required_index(self, token: str) -> int:
+        """Return the log index that has to be applied before `identify` can check the token, or 0."""
+        return self.tokens.required_index(token.removeprefix(_BEARER))
+
+    def password_hash_of(self, username: str) -> bytes:
+        """Return the hash against which a login's password must be checked.
+
+        Raises:
+            AuthNotEnabled, NoPasswordUser: the login is refused regardless of the password.
+        """
+        if not self.is_enabled:
+            raise AuthNotEnabled
+        user = self._users.get(username)
+        if user is None:
+            # Compare against a dummy hash, so that the response time does not reveal which users exist.
+            return passwords.dummy_hash(self.bcrypt_cost)
+        if user.options.no_password:
+            raise NoPasswordUser
+        return user.password
+
+    def authenticate(self, username: str, prefix: str, index: int) -> pb.AuthenticateResponse:
+        """Create a token. The member that proposed the login has already verified the password."""
+        if not self.is_enabled:
+            raise AuthNotEnabled
+        user = self._users.get(username)
+        if user is None or user.options.no_password:
+            raise AuthFailed
+        password_id = passwords.password_id(user.password)
+        token = self.tokens.assign(username, self.revision, prefix, index, password_id)
+        return pb.AuthenticateResponse(token=token)
+
+    # Authorization.
+
+    def check_read(self, info: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
+        """Check that the user may read all keys of the range.
+
+        Raises:
+            UserEmpty, AuthOldRevision, PermissionDenied: the check failed.
+        """
+        if self.is_enabled:
+            self._check_keys(info, key, range_end, 0)
+
+    def check_write(self, info: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
+        """Check that the user may write all keys of the range. Raises the same errors as `check_read`."""
+        if self.is_enabled:
+            self._check_keys(info, key, range_end, 1)
+
+    def permitted_end(self, info: AuthInfo, key: bytes, *, writes: bool) -> bytes | None:
+        """Check access to `key`. Return the end of a permitted range that contains it, or None if unbounded.
+
+        Raises the same errors as `check_read`.
+        """
+        permitted = self._permitted_ranges(info) if self.is_enabled else None
+        if permitted is None:
+            return None
+        end = permitted[writes].end_at(key)
+        if end is None:
+            raise PermissionDenied
+        return None if end[0] else end[1]
+
+    def check_admin(self, info: AuthInfo) -> None:
+        """Check that the user has the root role.
+
+        Raises:
+            UserEmpty, UserNotFound, PermissionDenied: the check failed.
+        """
+        if not self.is_enabled:
+            return
+        if not info.username:
+            raise UserEmpty
+        if info.username not in self._users:
+            raise UserNotFound
+        if info.username not in self._admins:
+            raise PermissionDenied
+
+    @property
+    def root(self) -> AuthInfo:
+        """The root user at the current auth revision, or `NO_USER` if auth is disabled."""
+        return AuthInfo(ROOT, self.revision) if self.is_enabled else NO_USER
+
+    def is_admin(self, info: AuthInfo) -> bool:
+        """Return whether a user has the root role, or auth is disabled."""
+        return not self.is_enabled or info.username in self._admins
+
+    def has_role(self, username: str, role: str) -> bool:
+        """Return whether a user has a role."""
+        user = self._users.get(username)
+        return user is not None and encode_name(role) in user.roles
+
+    def _check_keys(self, info: AuthInfo, key: bytes, range_end: bytes, kind: int) -> None:
+        permitted = self._permitted_ranges(info)
+        if permitted is not None and not permitted[kind].covers(key, range_end):
+            raise PermissionDenied
+
+    def _permitted_ranges(self, info: AuthInfo) -> tuple[KeyRanges, KeyRanges] | None:
+        """Return a user's (readable, writable) key ranges, or None if the user has the root role."""
+        if info.revision == 0:
+            raise UserEmpty
+        if info.revision < self.revision:
+            raise AuthOldRevision
+        user = self._users.get(info.username)
+        if user is None:
+            raise PermissionDenied
+        if info.username in self._admins:
+            return None
+        permitted = self._permitted.get(info.username)
+        if permitted is None:
+            permitted = self._permitted[info.username] = self._permissions_of(user)
+        return permitted
+
+    def _permissions_of(self, user: User) -> tuple[KeyRanges, KeyRanges]:
+        readable: list[tuple[bytes, bytes] | KeyRanges] = []
+        writable: list[tuple[bytes, bytes] | KeyRanges] = []
+        self.visited += len(user.roles)
+        for name in user.roles:
+            role = self._roles.get(decode_name(name))
+            if role is None:
+                continue
+            if name not in self._shared:
+                self.visited += len(role.keyPermission)
+                reads, writes = _ranges_of(role)
+                if len(role.keyPermission) < SHARED_PERMISSIONS_MIN:
+                    readable += reads
+                    writable += writes
+                    continue
+                self._shared[name] = KeyRanges(reads), KeyRanges(writes)
+            readable.append(self._shared[name][0])
+            writable.append(self._shared[name][1])
+        return KeyRanges(readable), KeyRanges(writable)
+
+    # Enabling and disabling.
+
+    def enable(self, request: pb.AuthEnableRequest) -> pb.AuthEnableResponse:
+        """Enable auth."""
+        if not self.is_enabled:
+            root = self._users.get(ROOT)
+            if root is None:
+                raise RootUserNotExist
+            if _ROOT not in root.roles:
+                raise RootRoleNotExist
+            self._backend.put(Bucket.AUTH, ENABLED_KEY, b"\x01")
+            self.is_enabled = True
+            self.tokens.enable()
+        return pb.AuthEnableResponse()
+
+    def disable(self, request: pb.AuthDisableRequest) -> pb.AuthDisableResponse:
+        """Disable auth. Users and roles are kept."""
+        if self.is_enabled:
+            self._backend.put(Bucket.AUTH, ENABLED_KEY, b"\x00")
+            self._increment_revision()
+            self.is_enabled = False
+            self.tokens.disable()
+        return pb.AuthDisableResponse()
+
+    def status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
+        """Return whether auth is enabled, and the revision."""
+        return pb.AuthStatusResponse(enabled=self.is_enabled, authRevision=self.revision)
+
+    # Users.
+
+    def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthUserAddResponse:
+        """Create a user without roles."""
+        if not request.name:
+            raise UserEmpty
+        if request.name in self._users:
+            raise UserAlreadyExist
+        user = User(name=encode_name(request.name), options=request.options)
+        if not request.options.no_password:
+            user.password = passwords.decode_hash(request.password, request.hashedPassword, self.bcrypt_cost)
+        self._save_user(user)
+        self._increment_revision()
+        return pb.AuthUserAddResponse()
+
+    def user_delete(self, request: pb.AuthUserDeleteRequest) -> pb.AuthUserDeleteResponse:
+        """Delete a user and invalidate the user's tokens."""
+        if self.is_enabled and request.name == ROOT:
+            raise InvalidAuthMgmt
+        self._user(request.name)
+        del self._users[request.name]
+        self._admins.discard(request.name)
+        self._permitted.pop(request.name, None)
+        self._backend.delete(Bucket.AUTH_USERS, encode_name(request.name))
+        self._increment_revision()
+        self.tokens.invalidate_user(request.name)
+        return pb.AuthUserDeleteResponse()
+
+    def user_change_password(
+        self, request: pb.AuthUserChangePasswordRequest
+    ) -> pb.AuthUserChangePasswordResponse:
+        """Change the password of a user and invalidate the user's tokens.
+
+        A user that was created with `no_password` stays without a password.
+        """
+        user = self._user(request.name)
+        password = b""
+        if not user.options.no_password:
+            password = passwords.decode_hash(request.password, request.hashedPassword, self.bcrypt_cost)
+        user.password = password
+        self._save_user(user)
+        self._increment_revision()
+        self.tokens.invalidate_user(request.name)
+        return pb.AuthUserChangePasswordResponse()
+
+    def user_grant_role(self, request: pb.AuthUserGrantRoleRequest) -> pb.AuthUserGrantRoleResponse:
+        """Grant a role to a user. The root role can be granted before it exists."""
+        user = self._user(request.user)
+        if request.role != ROOT:
+            self._role(request.role)
+        role = encode_name(request.role)
+        if role not in user.roles:
+            user.roles.append(role)
+            user.roles.sort()
+            self._save_user(user)
+            self._increment_revision()
+        return pb.AuthUserGrantRoleResponse()
+
+    def user_revoke_role(self, request: pb.AuthUserRevokeRoleRequest) -> pb.AuthUserRevokeRoleResponse:
+        """Revoke a role from a user."""
+        if self.is_enabled and request.name == ROOT and request.role == ROOT:
+            raise InvalidAuthMgmt
+        user = self._user(request.name)
+        role = encode_name(request.role)
+        if role not in user.roles:
+            raise RoleNotGranted
+        user.roles.remove(role)
+        self._save_user(user)
+        self._increment_revision()
+        return pb.AuthUserRevokeRoleResponse()
+
+    def user_get(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
+        """Return the roles of a user, sorted."""
+        roles = map(decode_name, self._user(request.name).roles)
+        return pb.AuthUserGetResponse(roles=map(printable_name, roles))
+
+    def user_list(self, request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
+        """Return the names of all users, sorted by their bytes."""
+        self.visited += len(self._users)
+        return pb.AuthUserListResponse(users=map(printable_name, sorted(self._users, key=encode_name)))
+
+    # Roles.
+
+    def role_add(self, request: pb.AuthRoleAddRequest) -> pb.AuthRoleAddResponse:
+        """Create a role without permissions."""
+        if not request.name:
+            raise RoleEmpty
+        if request.name in self._roles:
+            raise RoleAlreadyExist
+        self._save_role(Role(name=encode_name(request.name)))
+        self._increment_revision()
+        return pb.AuthRoleAddResponse()
+
+    def role_delete(self, request: pb.AuthRoleDeleteRequest) -> pb.AuthRoleDeleteResponse:
+        """Delete a role and revoke it from all users."""
+        if self.is_enabled and request.role == ROOT:
+            raise InvalidAuthMgmt
+        self._role(request.role)
+        role = encode_name(request.role)
+        del self._roles[request.role]
+        self._backend.delete(Bucket.AUTH_ROLES, role)
+        self._forget_ranges(role)
+        self.visited += len(self._users)
+        for user in self._users.values():
+            if role in user.roles:
+                user.roles.remove(role)
+                self._save_user(user)
+        self._increment_revision()
+        return pb.AuthRoleDeleteResponse()
+
+    def role_get(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
+        """Return the permissions of a role. The root role implicitly has all permissions."""
+        role = self._role(request.role)
+        permissions = [_ROOT_PERMISSION] if request.role == ROOT else role.keyPermission
+        return pb.AuthRoleGetResponse(perm=permissions)
+
+    def role_list(self, request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
+        """Return the names of all roles, sorted by their bytes."""
+        self.visited += len(self._roles)
+        return pb.AuthRoleListResponse(roles=map(printable_name, sorted(self._roles, key=encode_name)))
+
+    def role_grant_permission(
+        self, request: pb.AuthRoleGrantPermissionRequest
+    ) -> pb.AuthRoleGrantPermissionResponse:
+        """Grant a permission to a role.
+
+        An existing permission with the same range is replaced only if it is the first permission with that
+        start key; otherwise both are kept. This quirk matches etcd, because all members must behave the same.
+        """
+        if not request.HasField("perm"):
+            raise PermissionNotGiven
+        given = request.perm
+        if not is_valid_range(given.key, given.range_end):
+            raise InvalidAuthMgmt
+        role = self._role(request.name)
+        first = next((one for one in role.keyPermission if one.key == given.key), None)
+        if first is not None and first.range_end == given.range_end:
+            first.permType = given.permType
+        else:
+            role = Role(name=role.name, keyPermission=sort_permissions([*role.keyPermission, given]))
+        self._save_role(role)
+        self._increment_revision()
+        return pb.AuthRoleGrantPermissionResponse()
+
+    def role_revoke_permission(
+        self, request: pb.AuthRoleRevokePermissionRequest
+    ) -> pb.AuthRoleRevokePermissionResponse:
+        """Revoke the permissions of a role on exactly this range."""
+        role = self._role(request.role)
+        revoked = (request.key, request.range_end)
+        kept = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]
+        if len(kept) == len(role.keyPermission):
+            raise PermissionNotGranted
+        self._save_role(Role(name=role.name, keyPermission=kept))
+        self._increment_revision()
+        return pb.AuthRoleRevokePermissionResponse()
+
+    # Reading and writing the state.
+
+    def _user(self, name: str) -> User:
+        user = self._users.get(name)
+        if user is None:
+            raise UserNotFound
+        self.visited += len(user.roles)
+        return user
+
+    def _role(self, name: str) -> Role:
+        role = self._roles.get(name)
+        if role is None:
+            raise RoleNotFound
+        self.visited += len(role.keyPermission)
+        return role
+
+    def _save_user(self, user: User) -> None:
+        name = decode_name(user.name)
+        self._users[name] = user
+        self._permitted.pop(name, None)
+        if _ROOT in user.roles:
+            self._admins.add(name)
+        else:
+            self._admins.discard(name)
+        self._backend.put(Bucket.AUTH_USERS, user.name, user.SerializeToString(deterministic=True))
+
+    def _save_role(self, role: Role) -> None:
+        self._roles[decode_name(role.name)] = role
+        self._forget_ranges(role.name)
+        self._backend.put(Bucket.AUTH_ROLES, role.name, role.SerializeToString(deterministic=True))
+
+    def _forget_ranges(self, role: bytes) -> None:
+        self._shared.pop(role, None)
+        self._permitted.clear()
+
+    def _increment_revision(self) -> None:
+        self.revision += 1
+        self._backend.put(Bucket.AUTH, REVISION_KEY, self.revision.to_bytes(8, "big"))
+
+
+def _ranges_of(role: Role) -> tuple[list[tuple[bytes, bytes]], list[tuple[bytes, bytes]]]:
+    """Return the ranges that a role may read, and those that it may write."""
+    permissions = [(one.permType, (one.key, one.range_end)) for one in role.keyPermission]
+    return (
+        [keys for kind, keys in permissions if kind in _READING],
+        [keys for kind, keys in permissions if kind in _WRITING],
+    )

@@ -1,0 +1,237 @@
+"""Auth tokens, which clients send instead of a password: simple tokens, and selection of the provider.
+
+A *simple* token consists of a random prefix and a log index. Every member keeps a table of these tokens, and
+removes those that go unused for their time to live. The table is not replicated state: a member that restarts
+or receives a snapshot misses the tokens issued in the meantime, and their clients have to log in again. A
+*JWT* is signed and contains the user and the auth revision (see `jwt_tokens`).
+
+A simple token has the form `prefix.index`. Up to etcd 3.5.2, the index is that of the login's log entry;
+since 3.5.3 it is one less. etcd compares the whole string, so each release accepts only one form. We accept
+both, and `server.apply.repeated_logins` creates tokens that all members accept. The index also lets a member
+recognise a token whose log entry it has not applied yet (`required_index`).
+"""
+
+from __future__ import annotations
+
+import secrets
+import string
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, Protocol
+
+from etcdpy.state.auth.errors import AuthFailed, BadTokenOptions
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+TTL_DEFAULT_S: Final = 300
+PREFIX_LETTERS: Final = 16
+# Maximum number of expired tokens that one login removes. Each login adds two tokens.
+EXPIRED_TOKENS_MAX: Final = 64
+INDEX_MAX: Final = 2**64 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class AuthInfo:
+    """The user of a request, and the auth revision at which the user was identified (0 for no user).
+
+    `password_id` identifies the password used to log in, if the token carries it.
+    """
+
+    username: str
+    revision: int
+    password_id: str = field(default="", compare=False)
+
+
+NO_USER: Final = AuthInfo("", 0)
+
+
+class Tokens(Protocol):
+    """A token provider (`--auth-token`)."""
+
+    def new_token_prefix(self) -> str:
+        """Return the random part of a new token. It goes into the log, so all members create the same token.
+
+        Raises:
+            AuthFailed: tokens are disabled.
+        """
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
+        """Create the token of a login when its log entry `index` is applied.
+
+        Raises:
+            VerifyOnlyKey, TokenNotSigned: this member cannot sign.
+        """
+
+    def identify(self, token: str, revision: int) -> AuthInfo | None:
+        """Return the user of a token at the current `revision`, or None for an invalid token."""
+
+    def required_index(self, token: str) -> int:
+        """Return the log index that has to be applied before `identify` can check the token, or 0."""
+
+    def enable(self) -> None:
+        """Start to accept tokens, after auth has been enabled."""
+
+    def disable(self) -> None:
+        """Remove all tokens, after auth has been disabled."""
+
+    def invalidate_user(self, username: str) -> None:
+        """Remove the tokens of a user that was deleted or has a new password."""
+
+
+class NoTokens:
+    """The provider for `--auth-token=''`: users can only be identified by their certificates."""
+
+    def new_token_prefix(self) -> str:
+        """Raise AuthFailed, because tokens are disabled."""
+        raise AuthFailed
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
+        """Raise AuthFailed, because tokens are disabled."""
+        raise AuthFailed
+
+    def identify(self, token: str, revision: int) -> AuthInfo | None:
+        """Return None: every token is invalid."""
+        return None
+
+    def required_index(self, token: str) -> int:
+        """Return 0: no log entry makes a token valid."""
+        return 0
+
+    def enable(self) -> None:
+        """Do nothing, because there are no tokens."""
+
+    def disable(self) -> None:
+        """Do nothing, because there are no tokens."""
+
+    def invalidate_user(self, username: str) -> None:
+        """Do nothing, because there are no tokens."""
+
+
+class SimpleTokens:
+    """Random tokens, kept in a table on every member.
+
+    Args:
+        ttl_s: time to live after the last use; zero or less means etcd's default.
+        clock: returns monotonic seconds.
+    """
+
+    def __init__(self, ttl_s: float, clock: Callable[[], float]) -> None:
+        self._ttl_s = ttl_s if ttl_s > 0 else TTL_DEFAULT_S
+        self._clock = clock
+        self._is_enabled = False
+        # Maps each token to (user, time of last use), least recently used first, so expired ones come first.
+        self._uses: OrderedDict[str, tuple[str, float]] = OrderedDict()
+        self._tokens_by_user: dict[str, set[str]] = {}
+
+    def __len__(self) -> int:
+        return len(self._uses)
+
+    def new_token_prefix(self) -> str:
+        """Return sixteen random letters."""
+        return "".join(secrets.choice(string.ascii_letters) for _ in range(PREFIX_LETTERS))
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
+        """Store a new token in both forms (etcd up to 3.5.2, and since 3.5.3), and return the newer form."""
+        token = f"{prefix}.{index - 1}"
+        now = self._clock()
+        self._expire(now)
+        if self._is_enabled:
+            for form in (token, f"{prefix}.{index}"):
+                self._remove(form)  # it may exist already (see `server.apply.repeated_logins`)
+                self._uses[form] = (username, now)
+                self._tokens_by_user.setdefault(username, set()).add(form)
+        return token
+
+    def identify(self, token: str, revision: int) -> AuthInfo | None:
+        """Return the user of a token at the current revision, and extend the token's lifetime."""
+        use = self._uses.get(token)
+        if use is None:
+            return None
+        username, used_at = use
+        now = self._clock()
+        if now - used_at > self._ttl_s:
+            self._remove(token)
+            return None
+        self._uses[token] = (username, now)
+        self._uses.move_to_end(token)
+        return AuthInfo(username, revision)
+
+    def required_index(self, token: str) -> int:
+        """Return 0 for a known or malformed token, otherwise the token's log index plus one."""
+        if token in self._uses:
+            return 0
+        parts = token.split(".")
+        if len(parts) != 2 or not (parts[1].isascii() and parts[1].isdecimal()):
+            return 0
+        return min(int(parts[1][:20]) + 1, INDEX_MAX)
+
+    def enable(self) -> None:
+        """Start to store tokens."""
+        self._is_enabled = True
+
+    def disable(self) -> None:
+        """Remove all tokens."""
+        self._is_enabled = False
+        self._uses.clear()
+        self._tokens_by_user.clear()
+
+    def invalidate_user(self, username: str) -> None:
+        """Remove the tokens of a user."""
+        for token in self._tokens_by_user.pop(username, ()):
+            del self._uses[token]
+
+    def _expire(self, now: float) -> None:
+        for _ in range(min(EXPIRED_TOKENS_MAX, len(self._uses))):
+            oldest = next(iter(self._uses))
+            if now - self._uses[oldest][1] <= self._ttl_s:
+                return
+            self._remove(oldest)
+
+    def _remove(self, token: str) -> None:
+        use = self._uses.pop(token, None)
+        if use is not None:
+            tokens = self._tokens_by_user[use[0]]
+            tokens.remove(token)
+            if not tokens:
+                del self._tokens_by_user[use[0]]
+
+
+def make_tokens(
+    text: str,
+    simple_ttl_s: float,
+    *,
+    clock: Callable[[], float],
+    unix_clock: Callable[[], float],
+    parse_duration: Callable[[str], float],
+) -> Tokens:
+    """Create the token provider that `--auth-token` describes.
+
+    Args:
+        text: the flag's value: `simple`, `jwt,sign-method=RS256,pub-key=F,priv-key=F,ttl=10m`, or "" for
+            no tokens.
+        simple_ttl_s: `--auth-token-ttl`.
+        clock: returns monotonic seconds.
+        unix_clock: returns seconds since 1970, for the claims of signed tokens.
+        parse_duration: parses a Go duration; raises ValueError if the text is invalid.
+
+    Raises:
+        BadTokenOptions: with etcd's message.
+    """
+    kind, *options = text.split(",")
+    values: dict[str, str] = {}
+    for option in options:
+        name, *rest = option.split("=")
+        if len(rest) != 1 or name in values:
+            raise BadTokenOptions
+        values[name] = rest[0]
+    if kind == "simple":
+        return SimpleTokens(simple_ttl_s, clock)
+    if kind == "jwt":
+        # Imported only here, because most members do not use PyJWT.
+        from etcdpy.state.auth.jwt_tokens import make_jwt_tokens
+
+        return make_jwt_tokens(values, parse_duration, unix_clock)
+    if kind == "":
+        return NoTokens()
+    raise BadTokenOptions

@@ -1,0 +1,63 @@
+"""The report (GET /etcdpy/founding) that members started with `--join` exchange to bootstrap a cluster.
+
+etcd and earlier etcdpy releases answer this path with 404, and are then assumed to have existing data.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from enum import StrEnum
+
+from etcdpy.state.cluster.member import load_object, string_list
+
+FOUNDING_PATH = "/etcdpy/founding"
+
+
+class Stage(StrEnum):
+    """How far a member has progressed in bootstrapping a cluster."""
+
+    EMPTY = "empty"
+    """The member has no data and is waiting."""
+    FOUNDED = "founded"
+    """The member's log has only the initial membership. It has not voted or stored a leader's entries."""
+    HISTORY = "history"
+    """The member has, or may have, data beyond the initial membership."""
+
+
+@dataclass(frozen=True, slots=True)
+class FoundingReport:
+    """A member's bootstrap status, as reported to its peers.
+
+    Attributes:
+        cluster_id, member_id: for an empty member, the ids it would bootstrap with, or 0 if it will not.
+        client_urls: the client URLs that the member advertises and listens on.
+        process: a random string that lets an empty member recognise its own response.
+        was_called: whether a member of an earlier cluster has contacted this empty member.
+    """
+
+    stage: Stage
+    cluster_id: int = 0
+    member_id: int = 0
+    client_urls: tuple[str, ...] = ()
+    process: str = ""
+    was_called: bool = False
+
+    def encode(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
+    @classmethod
+    def from_response(cls, status: int, body: bytes) -> FoundingReport:
+        """Parse a report from a response. Treat any invalid response as `Stage.HISTORY`."""
+        try:
+            fields = load_object(body if status == 200 else b"")
+            return cls(
+                Stage(str(fields["stage"])),
+                int(str(fields["cluster_id"])),
+                int(str(fields["member_id"])),
+                string_list(fields, "client_urls"),
+                str(fields["process"]),
+                fields.get("was_called") is True,
+            )
+        except (KeyError, ValueError):
+            return cls(Stage.HISTORY)

@@ -1,0 +1,342 @@
+"""Compaction: remove old history in small steps.
+
+Compacting at revision C removes all records with a main revision up to C, except the newest record of each
+key. That record is removed too if it is a tombstone older than C. (A tombstone at exactly C stays until the
+next compaction, so that a watch starting at C still receives it.)
+
+Each link (see `key_index`) up to C points to a record that was replaced. Records that were never replaced are
+not read, so the cost of a compaction is proportional to what it removes. A tombstone is removed together with
+its own link. Tombstones without a link are those that the previous compaction kept at its revision. A key's
+records are removed oldest first, so a snapshot taken between two steps never has a put without the tombstone
+that followed it.
+
+Adjacent links may point to records anywhere in the file, and a flush writes every changed page. Links are
+therefore processed in *windows*, and the records of a window are removed in sorted order, so that each page
+is written once per window.
+
+Readers see the compaction immediately, while the records are removed in the background. `scheduledCompactRev`
+is stored when the request is applied, and `finishedCompactRev` at the end. A link is removed after its
+record, so a member that stops halfway resumes with the remaining links.
+"""
+
+from collections.abc import Iterator
+from heapq import merge
+from typing import Final
+
+from etcdpy.state.mvcc.compaction_hash import (
+    CompactionHash,
+    CompactionHashes,
+    CompactionHashJob,
+    page_digest,
+    record_digest,
+)
+from etcdpy.state.mvcc.errors import CorruptStore
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, Row, forget, replaced_record
+from etcdpy.state.mvcc.metrics import StoreMetrics
+from etcdpy.state.mvcc.record_pages import PAGE_BYTES, record_pages
+from etcdpy.state.mvcc.records import (
+    REVISION_BYTES,
+    TOMBSTONE_MARK,
+    encode_main,
+    encode_revision,
+    is_tombstone,
+    key_of,
+    main_of,
+)
+from etcdpy.storage.backend import Backend, Bucket
+
+_KEY: Final = Bucket.KEY.value
+_LINKS: Final = Bucket.LINKS.value
+
+SCHEDULED: Final = b"scheduledCompactRev"
+FINISHED: Final = b"finishedCompactRev"
+
+NOTHING_COMPACTED: Final = -1
+# To prepare its hash, a large compaction reads at most this many records per record that it removes.
+TAIL_ROWS_PER_LINK: Final = 8
+# Maximum pages of links per window (sorted together). With 1,000 links per page, a window takes 18 MB.
+WINDOW_RUNS_MAX: Final = 1024
+
+
+class Compaction:
+    """The remaining work of one compaction.
+
+    Args:
+        previous: the revision of the preceding compaction, which finishes before this one starts.
+        is_resumed: whether it was scheduled before the store was opened. This member, or the member that sent
+            the snapshot, may already have removed some records, so a resumed compaction has no hash.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        revision: int,
+        previous: int,
+        metrics: StoreMetrics,
+        hashes: CompactionHashes,
+        *,
+        is_resumed: bool,
+    ) -> None:
+        self.revision = revision
+        self._backend = backend
+        self._previous = previous
+        self._metrics = metrics
+        self._hashes = hashes
+        self._is_resumed = is_resumed
+        self._hash = CompactionHash(previous, revision)
+        self._end = encode_main(revision + 1)
+        self._position: bytes | None = b""  # start of the next window in LINKS
+        self._rows_max = 1
+        self._digests: list[bytes] = []  # digests of the records removed in the current step
+        self._steps = self._run()
+
+    def step(self, limit: int) -> bool:
+        """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
+        self._rows_max = limit
+        has_more = next(self._steps, False)
+        self._hashes.add_digests(self.revision, self._digests)
+        self._digests = []
+        return has_more
+
+    def _run(self) -> Iterator[bool]:
+        if self._is_resumed:
+            self._hashes.drop_digests(self.revision)
+        else:
+            yield from self._read_tail_if_large()
+        while self._position is not None:
+            yield from self._remove_window()
+        yield from self._remove_unlinked_tombstones()
+        if not self._is_resumed:
+            yield from self._find_survivor()
+            self._hashes.add(self._hash)
+
+    def _read_tail_if_large(self) -> Iterator[bool]:
+        """Digest the records since the previous compaction by page, if per-record digests may not fit."""
+        links = 0
+        position: bytes | None = b""
+        while position is not None:
+            values, position = self._backend.value_page(_LINKS, position, self._end, self._rows_max)
+            links += len(values)
+            yield True
+        if 2 * links <= self._hashes.digests_max:  # up to two digests per link: record and tombstone
+            return
+        tail: list[tuple[int, int]] = []
+        rows_left = TAIL_ROWS_PER_LINK * links
+        for rows in record_pages(self._backend, encode_main(self._previous + 1), self._end, self._rows_max):
+            rows_left -= len(rows)
+            if rows_left < 0:
+                return
+            tail.append(page_digest(rows))
+            yield True
+        self._hash.tail = tail
+        self._hashes.drop_digests(self.revision)
+
+    def _remove_window(self) -> Iterator[bool]:
+        """Process the next window of links: remove the records they point to, then the links."""
+        start = self._position
+        runs: list[bytes] = []
+        while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
+            links, self._position = self._backend.value_page(
+                _LINKS, self._position, self._end, self._rows_max
+            )
+            runs.append(_pack_sorted([replaced_record(link) for link in links]))
+            yield True
+        records = iter(merge(*[_unpack(run) for run in runs]))
+        while self._remove_replaced(records):
+            yield True
+        while start is not None:
+            start = self._remove_links(start, self._position or self._end)
+            yield True
+
+    def _remove_replaced(self, records: Iterator[bytes]) -> bool:
+        """Remove the next batch of replaced records. Return whether there were any."""
+        needs_digests = self._hashes.has_digests(self.revision)
+        count = read_bytes = 0
+        for record in records:
+            # Skip the read if no digest is needed and the record cannot have been removed already.
+            if not (needs_digests or self._is_resumed or is_tombstone(record)):
+                self._remove(record)
+            elif (data := self._backend.get(_KEY, record)) is not None:
+                read_bytes += len(data)
+                if needs_digests:
+                    self._digests.append(record_digest(record, data))
+                self._remove(record)
+            count += 1
+            if count >= self._rows_max or read_bytes > PAGE_BYTES:
+                break
+        return count > 0
+
+    def _remove_links(self, start: bytes, end: bytes) -> bytes | None:
+        """Remove a page of links and their tombstones. Return the next position, or None at the end."""
+        backend = self._backend
+        links, position = backend.page(_LINKS, start, end, self._rows_max)
+        kept_tombstones = encode_main(self.revision)
+        read_bytes = 0
+        for revision, _ in links:
+            if read_bytes > PAGE_BYTES:
+                return revision
+            backend.delete(_LINKS, revision)
+            if revision < kept_tombstones:
+                record = revision + TOMBSTONE_MARK
+                if (data := backend.get(_KEY, record)) is not None:
+                    read_bytes += len(data)
+                    self._remove_tombstone((record, data))
+        return position
+
+    def _remove_unlinked_tombstones(self) -> Iterator[bool]:
+        """Remove the tombstones that the previous compaction kept.
+
+        A store imported in the middle of a compaction has more such tombstones, because the import creates no
+        link for a tombstone whose put was already removed.
+        """
+        start = encode_main(max(self._previous, 0))
+        end = encode_main(self.revision if self._is_resumed else self._previous + 1)
+        for rows in record_pages(self._backend, start, end, self._rows_max):
+            for row in rows:
+                if is_tombstone(row[0]):
+                    self._remove_tombstone(row)
+            yield True
+
+    def _find_survivor(self) -> Iterator[bool]:
+        """Record, for the hash, whether any record up to the compacted revision survives."""
+        for rows in record_pages(self._backend, b"", self._end, self._rows_max):
+            for record, data in rows:
+                self._hash.leaves_records = True
+                if data and not is_tombstone(record):  # a restore's revision bump is an empty record
+                    self._hash.leaves_keys = True
+                    return
+            yield True
+
+    def _remove_tombstone(self, row: Row) -> None:
+        record, data = row
+        forget(self._backend, key_of(data), record[:REVISION_BYTES])
+        self._digests.append(record_digest(record, data))
+        self._remove(record)
+
+    def _remove(self, record: bytes) -> None:
+        self._backend.delete(_KEY, record)
+        self._metrics.compacted_records += 1
+
+
+class ReadHold:
+    """Prevents compactions from removing records that a multi-step read still needs.
+
+    A compaction above `revision` removes nothing until `release` is called. If the read takes too long,
+    `Compactor.break_holds` sets `is_broken` and the read fails.
+    """
+
+    __slots__ = ("_holds", "is_broken", "revision")
+
+    def __init__(self, holds: "set[ReadHold]", revision: int) -> None:
+        self._holds = holds
+        self.revision = revision
+        self.is_broken = False
+        holds.add(self)
+
+    def release(self) -> None:
+        self._holds.discard(self)
+
+
+class Compactor:
+    """The scheduled, running and finished compactions of one store.
+
+    Attributes:
+        revision: the oldest readable revision, or -1 if nothing was compacted.
+        finished_revision: the revision of the last compaction that has finished removing its records.
+        is_pending: whether `step` has work to do.
+        hashes: the hashes of recent compactions.
+        pauses: the number of snapshots that are reading the records. `step` does nothing until it is zero.
+    """
+
+    def __init__(self, backend: Backend, metrics: StoreMetrics) -> None:
+        self._backend = backend
+        self._metrics = metrics
+        self.finished_revision = _stored_revision(backend, FINISHED)
+        self.revision = max(_stored_revision(backend, SCHEDULED), self.finished_revision)
+        self._waiting: list[Compaction] = []
+        self.hashes = CompactionHashes()
+        self._holds: set[ReadHold] = set()
+        self.pauses = 0
+        self.is_pending = self.revision > self.finished_revision
+        self.restart()  # resume an interrupted compaction
+
+    def schedule(self, revision: int) -> None:
+        previous = self.revision
+        assert revision > previous, f"compaction at {revision} after {previous}"
+        self._add(revision, previous, is_resumed=False)
+        self.revision = revision
+        self.is_pending = True
+        self._backend.put(Bucket.META, SCHEDULED, encode_revision(revision))
+
+    def restart(self) -> None:
+        """Merge all unfinished compactions into one at the newest revision. It will have no hash."""
+        if self.is_pending:
+            self._waiting = []
+            self._add(self.revision, self.finished_revision, is_resumed=True)
+
+    def hold(self, revision: int) -> ReadHold:
+        """Return a hold that preserves all records needed by reads at `revision` or later."""
+        return ReadHold(self._holds, revision)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether reads still need records that the next step would remove."""
+        if not self._holds or not self._waiting:
+            return False
+        revision = self._waiting[0].revision
+        return any(hold.revision < revision for hold in self._holds)
+
+    def break_holds(self) -> None:
+        """Unblock the next compaction by failing the reads that are holding it up."""
+        revision = self._waiting[0].revision
+        for hold in [hold for hold in self._holds if hold.revision < revision]:
+            hold.is_broken = True
+            hold.release()
+
+    def step(self, limit: int = 1000) -> bool:
+        """Compact about `limit` rows, unless paused or held by a read. Return whether work remains."""
+        if self.pauses:
+            return self.is_pending
+        if self._waiting and not self.is_held and not self._waiting[0].step(limit):
+            self._finish(self._waiting.pop(0))
+            self.is_pending = bool(self._waiting)
+        return self.is_pending
+
+    def hash_job(self, revision: int, rows_max: int) -> CompactionHashJob | None:
+        """Return a job for the hash of the compaction at exactly this revision, if there is one."""
+        wanted = self.hashes.find(revision)
+        if wanted is None:
+            return None
+        digests = self.hashes.digests_for(wanted)
+        return CompactionHashJob(self._backend, wanted, digests, self.hold(revision), rows_max)
+
+    def _add(self, revision: int, previous: int, *, is_resumed: bool) -> None:
+        self._waiting.append(
+            Compaction(self._backend, revision, previous, self._metrics, self.hashes, is_resumed=is_resumed)
+        )
+
+    def _finish(self, compaction: Compaction) -> None:
+        assert compaction.revision > self.finished_revision, (
+            f"compaction at {compaction.revision} ends after that at {self.finished_revision}"
+        )
+        self.finished_revision = compaction.revision
+        self._backend.put(Bucket.META, FINISHED, encode_revision(compaction.revision))
+
+
+def _pack_sorted(records: list[bytes]) -> bytes:
+    """Sort and concatenate record keys, padding those without a tombstone mark with a zero byte."""
+    return b"".join(sorted([record.ljust(TOMBSTONE_BYTES, b"\x00") for record in records]))
+
+
+def _unpack(run: bytes) -> Iterator[bytes]:
+    for start in range(0, len(run), TOMBSTONE_BYTES):
+        yield run[start : start + (TOMBSTONE_BYTES if run[start + REVISION_BYTES] else REVISION_BYTES)]
+
+
+def _stored_revision(backend: Backend, name: bytes) -> int:
+    data = backend.get(Bucket.META, name)
+    if data is None:
+        return NOTHING_COMPACTED
+    if len(data) != REVISION_BYTES:
+        raise CorruptStore(f"meta/{name.decode()} has {len(data)} bytes instead of {REVISION_BYTES}")
+    return main_of(data)

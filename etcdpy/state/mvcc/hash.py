@@ -1,0 +1,206 @@
+"""Hashes that members use to compare their data.
+
+`HashKV` at revision R is the CRC-32C of the records in the KEY bucket up to R. Records up to the compacted
+revision may or may not have been removed yet, so they are included only if a read at R needs them (the *keep
+set*). Two members with equal histories therefore have equal hashes, however far their compactions have
+progressed.
+
+A hash reads all stored records. It runs in steps, and the event loop serves requests in between.
+"""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
+
+from google_crc32c import extend
+
+from etcdpy.state.mvcc.errors import Compacted
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, Row, entry_at
+from etcdpy.state.mvcc.record_pages import record_pages
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, is_tombstone, key_of, main_of
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket, Reader
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
+
+if TYPE_CHECKING:
+    from etcdpy.state.mvcc.compaction import ReadHold
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+_INDEX: Final = Bucket.INDEX.value
+
+# Maximum records per step, which takes about a millisecond. A step reads fewer if the values are large.
+STEP_ROWS: Final = 512
+
+# This META key is not hashed, because it can differ between members with the same data.
+STORAGE_VERSION: Final = b"storageVersion"
+_NOT_HASHED: Final = frozenset({CONSISTENT_INDEX, TERM, STORAGE_VERSION})
+
+
+class HashKV(NamedTuple):
+    """The hash of the records up to `revision`, with the store's compacted revision at the time."""
+
+    hash: int
+    compact_revision: int
+    revision: int
+
+
+def hash_bucket_name(bucket: Bucket) -> int:
+    """Return the CRC of a bucket's name, which seeds the hash of its records."""
+    value: int = extend(0, NAMES[bucket])
+    return value
+
+
+def joined(rows: list[Row]) -> bytes:
+    """Concatenate the keys and values of `rows`, which are the bytes that a hash covers."""
+    return b"".join([part for row in rows for part in row])
+
+
+class KeepSet:
+    """The records needed to read at one revision: each key's newest record, unless it is a tombstone."""
+
+    def __init__(self, rows: Backend, revision: int) -> None:
+        self._rows = rows
+        self._revision = revision
+        self._position: bytes | None = b""  # where `search` continues
+        self.is_empty = True
+        """Valid once `search` has finished. If the set is empty, etcd hashes every record."""
+
+    def flags(self, records: list[Row]) -> list[bool]:
+        """Return whether each record is in the keep set. None may be newer than the set's revision."""
+        newest = self._rows.get_many(_INDEX, [key_of(data) for _, data in records])
+        return [
+            # Fast path for a key's newest record. Tombstones never match, as their keys are longer.
+            (entry is not None and entry[:REVISION_BYTES] == row[0]) or self._keeps(row[0], entry)
+            for row, entry in zip(records, newest, strict=True)
+        ]
+
+    def _keeps(self, record: bytes, newest: bytes | None) -> bool:
+        if is_tombstone(record):
+            return False
+        if newest is None:
+            # The record that a restore writes to bump the revision has no key and is never replaced.
+            return True
+        entry = entry_at(self._rows, newest, self._revision)
+        return entry is None or entry[:REVISION_BYTES] == record[:REVISION_BYTES]
+
+    def search(self, rows_max: int) -> bool:
+        """Read up to `rows_max` index rows to determine `is_empty`. Return whether more must be read."""
+        if self._position is not None:
+            rows, self._position = self._rows.page(_INDEX, self._position, None, rows_max)
+            if any(self._is_needed(newest) for _, newest in rows):
+                self._position, self.is_empty = None, False
+        return self._position is not None
+
+    def _is_needed(self, newest: bytes) -> bool:
+        entry = entry_at(self._rows, newest, self._revision)
+        return entry is not None and len(entry) != TOMBSTONE_BYTES
+
+
+class RecordHash:
+    """Computes a HashKV from records, for a given compacted revision and keep set."""
+
+    def __init__(self, compact_revision: int, keep: KeepSet) -> None:
+        self.value = hash_bucket_name(Bucket.KEY)
+        self._compact_revision = compact_revision
+        self._compacted = encode_main(max(compact_revision, 0) + 1)
+        self._keep = keep
+
+    def prepare(self, rows_max: int) -> bool:
+        """Run one step of the setup that must precede `add`. Return whether more steps remain."""
+        return self._compact_revision > 0 and self._keep.search(rows_max)
+
+    def add(self, rows: list[Row]) -> None:
+        """Add the next records."""
+        if rows[0][0] < self._compacted:
+            kept = self._keep.flags(rows)
+            rows = [row for row, flag in zip(rows, kept, strict=True) if self._includes(row[0], flag)]
+        self.value = extend(self.value, joined(rows))
+
+    def _includes(self, record: bytes, kept: bool) -> bool:
+        if record >= self._compacted:
+            return True
+        if not kept and not self._keep.is_empty:
+            return False
+        return not (is_tombstone(record) and main_of(record) == self._compact_revision)
+
+
+class HashJob(Protocol[T_co]):
+    """The computation of a hash in steps of about a millisecond."""
+
+    @property
+    def result(self) -> T_co:
+        """The hash, after the last step."""
+
+    def step(self) -> bool:
+        """Do the next step; return whether there is more to do."""
+
+    def close(self) -> None:
+        """Release the job's resources, whether or not it has finished."""
+
+
+def run_job(job: HashJob[T]) -> T:
+    """Run all steps of a job and return its result."""
+    try:
+        while job.step():
+            pass
+        return job.result
+    finally:
+        job.close()
+
+
+class HashKVJob:
+    """Computes HashKV at one revision, page by page. `hold` keeps compactions from removing its records."""
+
+    def __init__(
+        self, backend: Backend, revision: int, compact_revision: int, hold: "ReadHold", rows_max: int
+    ) -> None:
+        self._step_rows = min(STEP_ROWS, rows_max)
+        self._revision = revision
+        self._compact_revision = compact_revision
+        self._hold = hold
+        self._records = RecordHash(compact_revision, KeepSet(backend, revision))
+        self._pages = record_pages(backend, b"", encode_main(max(revision, 0) + 1), self._step_rows)
+
+    @property
+    def result(self) -> HashKV:
+        return HashKV(self._records.value, self._compact_revision, self._revision)
+
+    def step(self) -> bool:
+        if self._hold.is_broken:
+            raise Compacted(f"the hash at revision {self._revision} has taken too long")
+        if self._revision <= 0:  # there are no records up to revision 0
+            return False
+        if self._records.prepare(self._step_rows):
+            return True
+        rows = next(self._pages, None)
+        if rows:
+            self._records.add(rows)
+        return rows is not None
+
+    def close(self) -> None:
+        self._hold.release()
+
+
+class HashAllJob:
+    """Computes the hash for the Maintenance.Hash RPC: all of etcd's buckets, from one database view."""
+
+    def __init__(self, view: Reader) -> None:
+        self._view = view
+        self.result = 0
+        self._steps = self._run(view)
+
+    def step(self) -> bool:
+        return next(self._steps, None) is not None
+
+    def close(self) -> None:
+        self._view.close()
+
+    def _run(self, view: Reader) -> Iterator[int]:
+        for bucket in ETCD_BUCKETS:
+            self.result = extend(self.result, NAMES[bucket])
+            for rows in view.pieces(bucket, b"", None):
+                if bucket is Bucket.META:
+                    rows = [row for row in rows if row[0] not in _NOT_HASHED]
+                for start in range(0, len(rows), STEP_ROWS):
+                    self.result = extend(self.result, joined(rows[start : start + STEP_ROWS]))
+                    yield start

@@ -1,0 +1,143 @@
+"""Scan the key index at a fixed revision, in pages, while the store keeps changing.
+
+INDEX has one row per key, in key order. Each page is read from the current store, so no transaction or cursor
+stays open between pages. If an entry is newer than the scan's revision, the scan follows its links back.
+"""
+
+from typing import Final
+
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
+
+_INDEX: Final = Bucket.INDEX.value
+
+# The range_end with which etcd's API requests all keys from `key` on.
+OPEN_END: Final = b"\x00"
+# Number of small pages with which a scan of unknown length starts, because a page is read in full even if the
+# range ends inside it.
+SMALL_PAGES: Final = 4
+
+
+def range_bound(key: bytes, range_end: bytes) -> bytes | None:
+    """Convert a request's range_end to a backend end key, or None if open. An inverted range is empty."""
+    if not range_end:
+        return key + AFTER
+    return None if range_end == OPEN_END else max(key, range_end)
+
+
+class IndexScan:
+    """Scans the keys in [start, end) that were live just before the encoded revision `before`.
+
+    Args:
+        with_keys: whether to return the keys as well as their index entries, which takes twice as long.
+        first_rows: the size of the first page. Pages start small and grow, because most ranges are short.
+
+    Attributes:
+        position: the start of the next page, or None after the last page.
+        rows: the number of rows that the last `read` visited, including tombstones and links.
+    """
+
+    __slots__ = (
+        "_backend",
+        "_before",
+        "_end",
+        "_entries",
+        "_keys",
+        "_page_rows",
+        "_small_pages",
+        "_with_keys",
+        "position",
+        "rows",
+    )
+
+    def __init__(
+        self,
+        backend: Backend,
+        before: bytes,
+        start: bytes,
+        end: bytes | None,
+        with_keys: bool = False,
+        first_rows: int = 0,
+    ) -> None:
+        self._backend = backend
+        self._before = before
+        self._end = end
+        self._with_keys = with_keys
+        self._page_rows = first_rows or PIECE_ROWS_MIN
+        self._small_pages = 0 if first_rows else SMALL_PAGES
+        # The unprocessed rest of the current page, whose links still have to be followed.
+        self._keys: list[bytes] = []
+        self._entries: list[bytes] = []
+        self.position: bytes | None = None if start == end else start
+        self.rows = 0
+
+    @property
+    def is_between_pages(self) -> bool:
+        """Whether all keys before `position` have been returned."""
+        return not self._entries
+
+    @property
+    def at_end(self) -> bool:
+        return self.position is None and not self._entries
+
+    def read(self, rows_max: int, now: bytes) -> tuple[list[bytes], list[bytes]]:
+        """Visit up to about `rows_max` rows. Return the live keys (if requested) and their entries.
+
+        Args:
+            now: `Store.next_revision`. If it equals the scan's revision, no links need to be followed.
+        """
+        self.rows = 0
+        if not self._entries:
+            keys, entries = self._read_page(min(self._page_rows, rows_max))
+            self._small_pages -= 1
+            if self._small_pages <= 0:
+                self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
+            if now == self._before or not entries or max(entries) < self._before:
+                return _without_tombstones(keys, entries)
+            self._keys, self._entries = keys, entries
+        return self._follow_links(rows_max)
+
+    def _read_page(self, size: int) -> tuple[list[bytes], list[bytes]]:
+        start, end = self.position, self._end
+        if start is None:
+            return [], []
+        keys: list[bytes] = []
+        # Reading only values is faster, except for short ranges, where the keys are needed to find the end.
+        if self._with_keys or size <= PIECE_ROWS_MIN:
+            rows, self.position = self._backend.page(_INDEX, start, end, size)
+            entries = [row[1] for row in rows]
+            if self._with_keys:
+                keys = [row[0] for row in rows]
+        else:
+            entries, self.position = self._backend.value_page(_INDEX, start, end, size)
+        # Count a full page even if unflushed deletions have shortened it.
+        self.rows = max(len(entries), 1 if self.position is None else size)
+        return keys, entries
+
+    def _follow_links(self, rows_max: int) -> tuple[list[bytes], list[bytes]]:
+        keys: list[bytes] = []
+        entries: list[bytes] = []
+        before, done = self._before, 0
+        for newest in self._entries:
+            entry: bytes | None = newest
+            if newest >= before:
+                if done and self.rows >= rows_max:
+                    break
+                entry, links = follow_links(self._backend, newest, before)
+                self.rows += links
+            if entry is not None and len(entry) != TOMBSTONE_BYTES:
+                entries.append(entry)
+                if self._with_keys:
+                    keys.append(self._keys[done])
+            done += 1
+        del self._keys[:done]
+        del self._entries[:done]
+        return keys, entries
+
+
+def _without_tombstones(keys: list[bytes], entries: list[bytes]) -> tuple[list[bytes], list[bytes]]:
+    live = [entry for entry in entries if len(entry) != TOMBSTONE_BYTES]
+    if len(live) == len(entries):
+        return keys, entries
+    return [key for place, key in enumerate(keys) if len(entries[place]) != TOMBSTONE_BYTES], live

@@ -1,0 +1,251 @@
+"""The key index, which finds the newest revision of each key, and from there the older ones.
+
+INDEX maps each key that has any revision left to its newest *entry*. An entry is the revision followed by
+create_revision, version and any lease, or followed by `t` for a tombstone. Puts, compares, counts and reads
+at the current revision need nothing else, and a range of n keys is n adjacent rows.
+
+LINKS maps a revision to the entry that it replaced. Its rows are appended in revision order; a table ordered
+by key would instead copy one page for each put. A compaction drops all rows up to its revision, because no
+read at or after that revision needs them.
+
+The links of a key form a skip list. Its revisions are numbered by *depth*: 1, 2, 3, ... The row of an even
+depth d also stores a *jump* to the revision of depth d & (d - 1), which is d without its lowest set bit,
+unless that is 0. A lookup takes the jump if it does not overshoot, and otherwise goes back one step, so it
+needs about log(n)^2 reads for n versions. Finding the jump for a new revision takes one read per trailing
+zero bit of its depth: one on average, and none up to depth 4. For a key that was never deleted, the depth
+equals the version, so most entries do not store it. After a compaction, links may point to removed revisions,
+but only a lookup below the compacted revision would follow them.
+
+ATTACHMENTS lists the keys of each lease, so that a member can start without scanning all keys.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from struct import Struct
+from typing import Final, Protocol
+
+from etcdpy.proto.wire.integers import read_u64
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_key_value, encode_main, main_of
+from etcdpy.storage.backend import Backend, Bucket
+
+# An entry's length identifies its kind. A live entry whose depth differs from its version has DEPTH_BYTES
+# extra bytes that hold the depth.
+TOMBSTONE_BYTES: Final = REVISION_BYTES + 1
+LIVE_BYTES: Final = REVISION_BYTES + 16
+LEASED_BYTES: Final = LIVE_BYTES + 8
+DEPTH_BYTES: Final = 4
+_ENTRY_BYTES: Final = (
+    TOMBSTONE_BYTES,
+    LIVE_BYTES,
+    LIVE_BYTES + DEPTH_BYTES,
+    LEASED_BYTES,
+    LEASED_BYTES + DEPTH_BYTES,
+)
+# Lengths of LINKS rows that have a jump (an entry plus a revision). No plain entry has any of these lengths.
+_WITH_JUMP: Final = frozenset(size + REVISION_BYTES for size in _ENTRY_BYTES)
+assert _WITH_JUMP.isdisjoint(_ENTRY_BYTES), _WITH_JUMP
+
+_LIVE: Final = Struct(">QQ")
+_LEASED: Final = Struct(">QQq")
+_LEASE: Final = Struct(">q")
+
+_INDEX: Final = Bucket.INDEX.value
+_LINKS: Final = Bucket.LINKS.value
+_ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
+
+Row = tuple[bytes, bytes]
+
+
+class Rows(Protocol):
+    """The read methods that index lookups need, provided by both `Backend` and a `Reader` view."""
+
+    def get(self, bucket: int, key: bytes) -> bytes | None: ...
+
+    def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]: ...
+
+    def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]: ...
+
+    def pieces(
+        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
+    ) -> Iterator[list[Row]]: ...
+
+    def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None: ...
+
+
+@dataclass(slots=True, init=False)
+class KeyMeta:
+    """Everything about a live key except its value."""
+
+    create_revision: int
+    mod_revision: int
+    version: int
+    lease: int
+
+    def __init__(self, create_revision: int, mod_revision: int, version: int, lease: int) -> None:
+        self.create_revision = create_revision
+        self.mod_revision = mod_revision
+        self.version = version
+        self.lease = lease
+
+
+# Entries.
+
+
+def encode_entry(revision: bytes, create_revision: int, version: int, lease: int, depth: int) -> bytes:
+    """Encode the index entry of a live key."""
+    if lease:
+        entry = revision + _LEASED.pack(create_revision, version, lease)
+    else:
+        entry = revision + _LIVE.pack(create_revision, version)
+    return entry if depth == version else entry + depth.to_bytes(DEPTH_BYTES, "big")
+
+
+def decode_live_entry(entry: bytes) -> tuple[int, int, int, int]:
+    """Return create_revision, version, lease and depth of a live key."""
+    create_revision, version = read_u64(entry, REVISION_BYTES), read_u64(entry, REVISION_BYTES + 8)
+    if len(entry) == LIVE_BYTES:
+        return create_revision, version, 0, version
+    lease = _LEASE.unpack_from(entry, LIVE_BYTES)[0] if len(entry) >= LEASED_BYTES else 0
+    if len(entry) == LEASED_BYTES:
+        return create_revision, version, lease, version
+    return create_revision, version, lease, int.from_bytes(entry[-DEPTH_BYTES:], "big")
+
+
+def decode_meta(entry: bytes) -> KeyMeta:
+    """Decode the entry of a live key."""
+    create_revision, version, lease, _ = decode_live_entry(entry)
+    return KeyMeta(create_revision, main_of(entry), version, lease)
+
+
+def encode_without_value(key: bytes, entry: bytes, with_lease: bool = False) -> bytes:
+    """Encode the KeyValue for a `keys_only` request. As in etcd 3.7, the lease is omitted by default."""
+    create_revision, version, lease, _ = decode_live_entry(entry)
+    return encode_key_value(key, create_revision, main_of(entry), version, b"", lease if with_lease else 0)
+
+
+def forget(backend: Backend, key: bytes, revision: bytes) -> None:
+    """Remove a key from the index if its newest revision is the compacted tombstone at `revision`."""
+    newest = backend.get(_INDEX, key)
+    if newest is not None and newest[:REVISION_BYTES] == revision:
+        assert len(newest) == TOMBSTONE_BYTES, f"compaction of the live revision {main_of(revision)} of a key"
+        backend.delete(_INDEX, key)
+
+
+# Links.
+
+
+def link(backend: Backend, revision: bytes, replaced: bytes, depth: int) -> None:
+    """Store the link from a new revision at `depth` to the index entry that it replaces."""
+    row = replaced
+    if not depth & 1:
+        row += _find_jump(backend, depth, replaced)
+    backend.put(_LINKS, revision, row)
+
+
+def replaced_record(row: bytes) -> bytes:
+    """Given a LINKS row, return the replaced record's key in the KEY bucket."""
+    is_tombstone = len(row) == TOMBSTONE_BYTES or len(row) == TOMBSTONE_BYTES + REVISION_BYTES
+    return row[: TOMBSTONE_BYTES if is_tombstone else REVISION_BYTES]
+
+
+def depth_of(rows: Rows, entry: bytes) -> int:
+    """Return the number of known revisions that a key had up to and including this entry."""
+    if len(entry) != TOMBSTONE_BYTES:
+        return decode_live_entry(entry)[3]
+    row = rows.get(_LINKS, entry[:REVISION_BYTES])
+    if row is None:
+        return 1
+    assert len(row) > TOMBSTONE_BYTES, f"a tombstone follows one at {main_of(row)}"
+    before = row[:-REVISION_BYTES] if len(row) in _WITH_JUMP else row
+    return depth_of(rows, before) + 1
+
+
+def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
+    """Return the skip-list jump target for a link at `depth`, or b"" if there is none or it is compacted."""
+    target = depth & (depth - 1)
+    if not target:
+        return b""
+    revision, place = replaced[:REVISION_BYTES], depth - 1
+    while place != target:
+        row = rows.get(_LINKS, revision)
+        if row is None:
+            return b""
+        if place & 1:
+            revision = row[:REVISION_BYTES]
+        elif len(row) in _WITH_JUMP:
+            revision = row[-REVISION_BYTES:]
+        else:
+            return b""
+        place &= place - 1
+    return revision
+
+
+def replaced_entry(rows: Rows, entry: bytes) -> bytes | None:
+    """Return the entry that a key had before this one, or None if there was none or its link is compacted."""
+    row = rows.get(_LINKS, entry[:REVISION_BYTES])
+    return row[:-REVISION_BYTES] if row is not None and len(row) in _WITH_JUMP else row
+
+
+def entry_at(rows: Rows, newest: bytes, revision: int) -> bytes | None:
+    """Return the newest entry of a key at `revision`, which may be a tombstone."""
+    return entry_before(rows, newest, encode_main(revision + 1))
+
+
+def live_entry_before(backend: Backend, key: bytes, bound: bytes) -> bytes | None:
+    """Return a key's index entry just before the encoded revision `bound`, or None if it was not live."""
+    entry = backend.get(_INDEX, key)
+    if entry is not None and entry >= bound:
+        entry = follow_links(backend, entry, bound)[0]
+    return None if entry is None or len(entry) == TOMBSTONE_BYTES else entry
+
+
+def entry_before(rows: Rows, newest: bytes, bound: bytes) -> bytes | None:
+    """Return the newest entry of a key whose encoded revision is below `bound`."""
+    return newest if newest < bound else follow_links(rows, newest, bound)[0]
+
+
+def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None, int]:
+    """Like `entry_before`, but also return the number of links that were read."""
+    entry, links = newest, 0
+    while entry >= bound:
+        row = rows.get(_LINKS, entry[:REVISION_BYTES])
+        links += 1
+        if row is None:
+            return None, links
+        entry = row
+        if len(row) in _WITH_JUMP:
+            jump = row[-REVISION_BYTES:]
+            entry = jump if jump >= bound else row[:-REVISION_BYTES]
+    return entry, links
+
+
+# Keys by lease.
+
+
+def is_attached(backend: Backend, key: bytes, lease: int) -> bool:
+    """Return whether a key is in ATTACHMENTS. An import omits keys whose lease does not exist."""
+    return backend.get(_ATTACHMENTS, _LEASE.pack(lease) + key) is not None
+
+
+def move_attachment(backend: Backend, key: bytes, lease_before: int, lease: int) -> None:
+    """Move a key from one lease to another in ATTACHMENTS; 0 is no lease."""
+    if lease_before:
+        backend.delete(_ATTACHMENTS, _LEASE.pack(lease_before) + key)
+    if lease:
+        backend.put(_ATTACHMENTS, _LEASE.pack(lease) + key, b"")
+
+
+def attachment_bounds(lease: int) -> tuple[bytes, bytes | None]:
+    """Return the key range of a lease's rows in ATTACHMENTS. Each row key is the range start plus a key."""
+    start = _LEASE.pack(lease)
+    following = int.from_bytes(start, "big") + 1
+    return start, None if following >> 64 else following.to_bytes(len(start), "big")
+
+
+def attachments(backend: Backend, rows_max: int) -> Iterator[tuple[int, bytes]]:
+    """Yield all (lease, key) pairs. The iteration may be interleaved with other work."""
+    start: bytes | None = b""
+    while start is not None:
+        rows, start = backend.page(_ATTACHMENTS, start, None, rows_max)
+        for row, _ in rows:
+            yield _LEASE.unpack_from(row)[0], row[8:]

@@ -1,0 +1,116 @@
+"""Count the keys in a range at a fixed revision, in steps, without reading most of them.
+
+`KeyCounts` supplies the current counts of the segments that lie entirely inside the range. The records after
+the revision are used to correct that sum: keys created since are subtracted, and keys deleted since are
+added. The two ends of the range are scanned. If there are many later records, the whole range is scanned
+instead.
+"""
+
+from typing import Final
+
+from etcdpy.state.mvcc.index_scan import IndexScan
+from etcdpy.state.mvcc.key_counts import KeyCounts
+from etcdpy.state.mvcc.records import is_first_version, is_tombstone, key_of, main_of
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.reader import AFTER
+
+_KEY: Final = Bucket.KEY.value
+
+# Checking one newer record costs about as much as scanning this many keys.
+CHANGE_COST: Final = 4
+# Records include their values, so they are read in short pages, and each 4 KiB counts as an extra row.
+RECORDS_MAX: Final = 32
+_ROW_BYTES_SHIFT: Final = 12
+
+# Maximum number of paginated lists whose remaining key counts are cached.
+PAGED_LISTS_MAX: Final = 64
+PAGE_KEY_BYTES_MAX: Final = 1024
+
+
+class RangeCount:
+    """Counts the keys in [start, end) that were live just before the encoded revision `before`.
+
+    Args:
+        now: the current encoded revision. `counts` reflects all writes before it.
+
+    Attributes:
+        total: the result, once `is_done`.
+    """
+
+    def __init__(
+        self, backend: Backend, counts: KeyCounts, now: bytes, before: bytes, start: bytes, end: bytes | None
+    ) -> None:
+        self._backend = backend
+        self._before = before
+        self._now = now
+        self._inside, self._low, self._high = counts.whole_segments(start, end)
+        self._records_left = self._inside // CHANGE_COST
+        self._record_position: bytes | None = None
+        self.total = 0
+        if self._low == self._high or main_of(now) - main_of(before) > self._records_left:
+            self._scans = [IndexScan(backend, before, start, end)]
+            return
+        self._scans = [IndexScan(backend, before, start, self._low)]
+        if self._high is not None:
+            self._scans.append(IndexScan(backend, before, self._high, end))
+        if before == now:
+            self.total = self._inside
+        else:
+            self._record_position = before
+
+    @property
+    def is_done(self) -> bool:
+        return self._record_position is None and not self._scans
+
+    def step(self, rows_max: int, now: bytes) -> int:
+        """Visit up to about `rows_max` rows and return how many. See `IndexScan.read` for `now`."""
+        if self._record_position is not None:
+            return self._check_records(self._record_position, rows_max)
+        scan = self._scans[-1]
+        self.total += len(scan.read(rows_max, now)[1])
+        if scan.at_end:
+            self._scans.pop()
+        return scan.rows
+
+    def _check_records(self, position: bytes, rows_max: int) -> int:
+        records, self._record_position = self._backend.page(
+            _KEY, position, self._now, min(rows_max, RECORDS_MAX)
+        )
+        low, high, size = self._low, self._high, 0
+        for revision, kv in records:
+            size += len(kv)
+            key = key_of(kv)
+            if key and key >= low and (high is None or key < high):
+                if is_tombstone(revision):
+                    self._inside += 1
+                elif is_first_version(kv):
+                    self._inside -= 1
+        self._records_left -= len(records)
+        if self._record_position is None:
+            self.total += self._inside
+        elif self._records_left < 0:  # too many newer records, so scan instead
+            self._record_position = None
+            self._scans.append(IndexScan(self._backend, self._before, low, high))
+        return len(records) + (size >> _ROW_BYTES_SHIFT)
+
+
+class PageCounts:
+    """Caches how many keys remain after the latest page of a paginated list at a fixed revision.
+
+    Recounting them for each page of a long list would be slow. A cached count never goes stale, because the
+    keys at a revision do not change.
+    """
+
+    def __init__(self) -> None:
+        self._counts: dict[tuple[bytes, bytes | None, bytes], int] = {}
+
+    def get(self, start: bytes, end: bytes | None, before: bytes) -> int | None:
+        """Return the number of keys in [start, end) before an encoded revision, if it is known."""
+        return self._counts.get((start, end, before))
+
+    def remember(self, last: bytes, end: bytes | None, before: bytes, count: int) -> None:
+        """Cache the number of keys between `last`, the last key of a page, and `end`."""
+        if len(last) + len(end or b"") <= PAGE_KEY_BYTES_MAX:
+            if len(self._counts) >= PAGED_LISTS_MAX:
+                del self._counts[next(iter(self._counts))]
+            self._counts[last + AFTER, end, before] = count

@@ -1,0 +1,289 @@
+"""The range reader, which executes a Range request at one revision, in steps, while the store changes.
+
+A small read finishes in its first step. No transaction stays open between steps, so a slow client holds no
+LMDB reader slot and pins no old pages. The reader needs only the records of its revision, and a `ReadHold`
+keeps compactions from removing them.
+
+Each write has its own revision (main and sub). A range inside a transaction therefore sees the writes before
+it but not those after it, even if it is read after the transaction has ended.
+
+Two quirks follow etcd, because clients can observe them. First, with sort order NONE and a target other than
+the key, the limit is applied in key order before the ascending sort: limit + 1 keys are read and sorted, and
+the last is dropped. Second, `count` is the number of keys in the range, regardless of filters and limit.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc.errors import Compacted
+from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
+from etcdpy.state.mvcc.key_index import KeyMeta, decode_meta, encode_without_value, live_entry_before
+from etcdpy.state.mvcc.range_count import RangeCount
+from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
+from etcdpy.state.mvcc.records import encode_main, key_of
+from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values
+
+if TYPE_CHECKING:
+    from etcdpy.state.mvcc.store import Store
+
+# Maximum rows per step, unless the store's `rows_max` is lower.
+STEP_ROWS_MAX: Final = 1024
+# Maximum bytes that one read adds to the value cache, so that it does not evict everything else.
+_CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
+_VALUE: Final[int] = RangeRequest.VALUE
+
+
+class RangeResult:
+    """The complete result of a range read.
+
+    Attributes:
+        kvs: serialized `mvccpb.KeyValue`s.
+        count: the number of keys in the range, ignoring the limit.
+        revision: the current revision of the store.
+    """
+
+    __slots__ = ("count", "kvs", "revision")
+
+    def __init__(self, kvs: list[bytes], count: int, revision: int) -> None:
+        self.kvs = kvs
+        self.count = count
+        self.revision = revision
+
+
+class RangeReader:
+    """Reads the result of a Range request in chunks. Created by `Store.open_range`; close it after use.
+
+    Attributes:
+        count: the number of keys in the range, ignoring filters and limit. Valid once `at_end`.
+        has_more: whether the limit omitted any keys. Valid once `at_end`.
+        rows: the number of rows that the last step visited.
+        rows_max: the maximum number of rows per step.
+    """
+
+    def __init__(self, store: "Store", values: Values, request: RangeRequest, revision: int) -> None:
+        self._store = store
+        self._values = values
+        self._request = request
+        self._before = encode_main(revision + 1) if revision > 0 else store.next_revision
+        self._start: bytes = request.key
+        range_end: bytes = request.range_end
+        self._end = range_bound(self._start, range_end)
+        self._keys_only: bool = request.keys_only
+        self._limit: int = max(request.limit, 0)
+        self._scan_limit = self._limit
+        self._is_page = revision > 0 and self._limit > 0
+        # When sorting by value, etcd reads whole key-values, so even a keys-only response includes leases.
+        self._with_lease: bool = self._keys_only and request.sort_target == _VALUE
+        self._scan: IndexScan | None = None
+        self._counter: RangeCount | None = None
+        self._ranking: Ranking | None = None
+        # The part of the result that has been selected but not yet returned.
+        self._keys: list[bytes] = []
+        self._entries: list[bytes] = []
+        self._scanned = 0
+        self._selected = 0
+        self._is_selected = False
+        self._is_counted = False
+        self._cached_bytes = 0
+        self.count = 0
+        self.has_more = False
+        self.rows = 0
+        self.rows_max = min(store.rows_max, STEP_ROWS_MAX)
+        is_filtered = has_filters(request)
+        if not range_end and not is_filtered:
+            self._select_key(request.count_only)
+        elif request.count_only:
+            self._limit = 0
+            self._begin_count(self._start)
+        else:
+            if is_filtered or not is_key_order(request):
+                self._ranking = Ranking(request, values)
+                self._is_page = False
+                is_limited_first = self._limit > 0 and not is_filtered and not request.sort_order
+                self._scan_limit = self._limit + 1 if is_limited_first else 0
+            self._begin_scan()
+        self._hold = store.compactor.hold(revision if revision > 0 else store.revision)
+
+    @property
+    def at_end(self) -> bool:
+        """Whether all chunks have been read."""
+        return self._is_selected and not self._entries
+
+    @property
+    def rows_in_memory(self) -> int:
+        """The number of index entries that the reader keeps between its steps."""
+        return len(self._entries)
+
+    @property
+    def sorted_bytes(self) -> int:
+        """The memory used for sorting or filtering, which grows with the result."""
+        return 0 if self._ranking is None else self._ranking.memory_bytes
+
+    def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
+        """Run one step and return the next chunk of serialized key-values, which may be empty.
+
+        A non-empty chunk has `keys_max` keys (0 means `rows_max`), unless it is the last one or reaches
+        `bytes_max`. The last keys are returned by the step that sets `at_end`.
+
+        Raises:
+            Compacted: the read has delayed a compaction for too long.
+        """
+        entries = self._select(keys_max or self.rows_max)
+        if not entries:
+            return []
+        if self._keys_only:
+            kvs = self._without_values(entries, bytes_max)
+        else:
+            values, added = self._values, self._values.added_bytes
+            kvs = values.read_many(entries, bytes_max, kept=self._cached_bytes < _CACHED_BYTES_MAX)
+            self._cached_bytes += values.added_bytes - added
+        self._drop(len(kvs))
+        if self._is_page and self.has_more and not self._entries:
+            self._store.page_counts.remember(
+                key_of(kvs[-1]), self._end, self._before, self.count - self._limit
+            )
+        return kvs
+
+    def read_metas(self, keys_max: int = 0) -> list[tuple[bytes, KeyMeta]]:
+        """Like `read` for a `keys_only` request, but return (key, metadata) pairs, which is cheaper."""
+        entries = self._select(keys_max or self.rows_max)
+        metas = [(self._keys[place], decode_meta(entry)) for place, entry in enumerate(entries)]
+        self._drop(len(metas))
+        return metas
+
+    def read_all(self) -> list[bytes]:
+        """Do all steps at once, close the reader and return the key-values. Only for small ranges."""
+        kvs: list[bytes] = []
+        try:
+            while not self.at_end:
+                kvs += self.read()
+        finally:
+            self.close()
+        return kvs
+
+    def rewind(self, keeps_order: bool = True) -> None:
+        """Restart a finished read from the first key. `count` and `has_more` stay valid.
+
+        Args:
+            keeps_order: whether to reuse a sorted result that is in memory, instead of sorting again.
+        """
+        assert self.at_end, "a rewind before the end"
+        if self._selected:
+            self._selected = 0
+            self._is_selected = False
+            if self._ranking is None:
+                self._begin_scan()
+            elif not keeps_order:
+                self._ranking = Ranking(self._request, self._values)
+                self._begin_scan()
+
+    def close(self) -> None:
+        """Stop reading, so that compactions can continue."""
+        self._hold.release()
+
+    def _select_key(self, count_only: bool) -> None:
+        """Fast path for a single-key request, which needs no scan, sort or filter."""
+        entry = live_entry_before(self._store.backend, self._start, self._before)
+        self._is_selected = self._is_counted = True
+        if entry is not None:
+            self.count = 1
+            if not count_only:
+                self._keys, self._entries, self._selected = [self._start], [entry], 1
+
+    def _select(self, keys_max: int) -> list[bytes]:
+        """Run one step of index work. Return the entries of the next chunk, or [] if it is incomplete."""
+        if self._hold.is_broken:
+            raise Compacted(f"a read at revision {self._hold.revision} has taken too long")
+        self.rows = 0
+        while not self._is_selected and len(self._entries) <= keys_max and self.rows < self.rows_max:
+            self._advance(self.rows_max - self.rows)
+        return self._entries[:keys_max] if self._is_selected or len(self._entries) > keys_max else []
+
+    def _advance(self, rows_max: int) -> None:
+        """Advance the current phase: scanning and sorting, counting, or taking the sorted keys."""
+        scan, counter, ranking = self._scan, self._counter, self._ranking
+        if ranking is not None and ranking.is_busy:
+            self.rows += ranking.step(rows_max)
+        elif scan is not None:
+            self._scan_page(scan, rows_max)
+        elif counter is not None:
+            self.rows += counter.step(rows_max, self._store.next_revision)
+            if counter.is_done:
+                self.count += counter.total
+                self._counter = None
+        elif ranking is not None and self._selected < ranking.size:
+            self._take_sorted(ranking, rows_max)
+        if self._scan is None and self._counter is None:
+            if ranking is None:
+                self._is_selected = self._is_counted = True
+                self.has_more = 0 < self._limit < self.count
+            elif self._selected == ranking.size and not ranking.is_busy:
+                self._is_selected = self._is_counted = True
+                self.has_more = 0 < self._limit < ranking.matches
+
+    def _begin_scan(self) -> None:
+        # Read one row past the limit. If the range ends there, no separate count is needed.
+        first_rows = self._scan_limit + 1 if self._scan_limit else 0
+        self._scanned = 0
+        self._scan = IndexScan(
+            self._store.backend, self._before, self._start, self._end, self._keys_only, first_rows
+        )
+
+    def _scan_page(self, scan: IndexScan, rows_max: int) -> None:
+        limit = self._scan_limit
+        keys, entries = scan.read(rows_max, self._store.next_revision)
+        self.rows += scan.rows
+        scanned = self._scanned
+        self._scanned += len(entries)
+        if 0 < limit < self._scanned:
+            del keys[max(limit - scanned, 0) :]
+            del entries[max(limit - scanned, 0) :]
+        if self._ranking is not None:
+            self._ranking.add(keys, entries)
+        else:
+            self._keys += keys
+            self._entries += entries
+            self._selected += len(entries)
+        if scan.is_between_pages and (scan.position is None or 0 < limit <= self._scanned):
+            self._end_scan(scan.position)
+
+    def _end_scan(self, position: bytes | None) -> None:
+        self._scan = None
+        if self._ranking is not None:
+            self._ranking.finish()
+        if not self._is_counted:
+            self.count = self._scanned
+            if position is not None:
+                self._begin_count(position)
+
+    def _begin_count(self, position: bytes) -> None:
+        """Start counting the keys from `position` on, unless the previous page cached the count."""
+        store = self._store
+        known = store.page_counts.get(self._start, self._end, self._before)
+        if known is not None:
+            self.count = known
+        else:
+            self._counter = RangeCount(
+                store.backend, store.counts, store.next_revision, self._before, position, self._end
+            )
+
+    def _take_sorted(self, ranking: Ranking, rows_max: int) -> None:
+        keys, entries = ranking.take(self._selected, rows_max)
+        self._keys += keys
+        self._entries += entries
+        self._selected += len(entries)
+        self.rows += len(entries)
+
+    def _without_values(self, entries: list[bytes], bytes_max: int) -> list[bytes]:
+        kvs: list[bytes] = []
+        for place, entry in enumerate(entries):
+            kv = encode_without_value(self._keys[place], entry, self._with_lease)
+            kvs.append(kv)
+            bytes_max -= len(kv)
+            if bytes_max <= 0:
+                break
+        return kvs
+
+    def _drop(self, number: int) -> None:
+        del self._keys[:number]
+        del self._entries[:number]

@@ -1,0 +1,152 @@
+"""The records of the KEY bucket: their revisions, key-values and events.
+
+A record is one change to one key: a revision and a serialized `mvccpb.KeyValue`. Key-values are encoded by
+hand, because protobuf message objects would cost more than the rest of a put. The same bytes go to clients
+and into `HashKV`, so they must match exactly what every other member writes.
+"""
+
+from dataclasses import dataclass
+from enum import IntEnum
+from struct import Struct
+from typing import Final, NamedTuple
+
+from etcdpy.proto.wire.integers import read_u64
+from etcdpy.proto.wire.protobuf import decode_varint, encode_varint
+
+REVISION_BYTES: Final = 17
+# Suffix on the revision of a record that deletes its key.
+TOMBSTONE_MARK: Final = b"t"
+
+_REVISION: Final = Struct(">QBQ")
+_MAIN: Final = Struct(">Q")
+_FIRST_SUB: Final = b"_" + bytes(8)
+_KEY_TAG: Final = 0x0A
+_VERSION_TAG: Final = 0x20
+_FIRST_VERSION: Final = b"\x20\x01"
+
+
+class Revision(NamedTuple):
+    """The revision of one change: `main` numbers the transaction, `sub` the change within it."""
+
+    main: int
+    sub: int = 0
+
+
+class EventType(IntEnum):
+    """mvccpb.Event.EventType."""
+
+    PUT = 0
+    DELETE = 1
+
+
+PUT: Final = EventType.PUT
+DELETE: Final = EventType.DELETE
+
+
+@dataclass(slots=True, init=False)
+class Event:
+    """A put or a delete of one key.
+
+    Attributes:
+        kv: the serialized `mvccpb.KeyValue`.
+        create: whether the put created the key, in which case there is no previous key-value.
+        lease: the lease of the put or of the deleted key. 0 if it has none or the event was read from disk.
+        previous: the encoded revision of the previous key-value, if known when the event was created.
+    """
+
+    type: EventType
+    key: bytes
+    kv: bytes
+    mod_revision: int
+    create: bool
+    lease: int
+    previous: bytes | None
+
+    def __init__(
+        self,
+        type: EventType,
+        key: bytes,
+        kv: bytes,
+        mod_revision: int,
+        create: bool,
+        lease: int,
+        previous: bytes | None,
+    ) -> None:
+        self.type = type
+        self.key = key
+        self.kv = kv
+        self.mod_revision = mod_revision
+        self.create = create
+        self.lease = lease
+        self.previous = previous
+
+
+# Revisions. etcd encodes them as big-endian `main '_' sub`, so byte order equals revision order.
+
+
+def encode_revision(main: int, sub: int = 0) -> bytes:
+    return main.to_bytes(8, "big") + (b"_" + sub.to_bytes(8, "big") if sub else _FIRST_SUB)
+
+
+def decode_revision(data: bytes) -> Revision:
+    """Decode the revision at the start of a record's key or an index entry."""
+    main, _, sub = _REVISION.unpack_from(data)
+    return Revision(main, sub)
+
+
+def encode_main(main: int) -> bytes:
+    """Encode the prefix shared by all revisions of one transaction. It sorts before all of them."""
+    return _MAIN.pack(main)
+
+
+def main_of(data: bytes) -> int:
+    """Return the main part of an encoded revision, or 0 if `data` is empty."""
+    return read_u64(data, 0) if len(data) >= 8 else int.from_bytes(data, "big")
+
+
+def is_tombstone(record_key: bytes) -> bool:
+    """Whether the record with this key in the KEY bucket is a deletion."""
+    return len(record_key) > REVISION_BYTES
+
+
+# Key-values.
+
+
+def encode_key_value(
+    key: bytes, create_revision: int, mod_revision: int, version: int, value: bytes, lease: int = 0
+) -> bytes:
+    """Encode the KeyValue of a live key, whose revisions and version are never zero."""
+    created = encode_varint(create_revision)
+    modified = created if mod_revision == create_revision else encode_varint(mod_revision)
+    numbers = b"\x10%b\x18%b\x20%b" % (created, modified, encode_varint(version))
+    value_prefix = b"*" + encode_varint(len(value)) if value else b""
+    lease_field = b"0" + encode_varint(lease) if lease else b""
+    return b"\n%b%b%b%b%b%b" % (encode_varint(len(key)), key, numbers, value_prefix, value, lease_field)
+
+
+def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:
+    """Encode the KeyValue of a deletion: only the key for storage, plus `mod_revision` for watchers."""
+    data = b"\n%b%b" % (encode_varint(len(key)), key)
+    return data + b"\x18" + encode_varint(mod_revision) if mod_revision else data
+
+
+def key_of(data: bytes) -> bytes:
+    """Return the key of a stored KeyValue.
+
+    Return b"" for the empty record that a restore writes to bump the revision.
+    """
+    if not data or data[0] != _KEY_TAG:
+        return b""
+    length, start = data[1], 2
+    if length > 127:
+        length, start = decode_varint(data, 1)
+    return data[start : start + length]
+
+
+def is_first_version(data: bytes) -> bool:
+    """Whether a stored KeyValue has version 1, which means that its put created the key."""
+    length, position = decode_varint(data, 1)
+    position += length
+    while position < len(data) and data[position] < _VERSION_TAG:  # skip the two revision fields
+        position = decode_varint(data, position + 1)[1]
+    return data.startswith(_FIRST_VERSION, position)

@@ -1,0 +1,354 @@
+"""The multi-version store: every change to every key since the last compaction, by revision.
+
+The KEY bucket holds the records of all changes in revision order. INDEX and LINKS locate a key's records in
+it. The current revision is that of the last record, so opening a store does not scan its records.
+
+Everything here runs on the thread that applies Raft entries, and is deterministic: the same entries produce
+the same bytes.
+"""
+
+import sys
+from collections.abc import Iterator
+from typing import Final
+
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.state.mvcc.compaction import Compactor, ReadHold
+from etcdpy.state.mvcc.errors import Compacted, FutureRevision
+from etcdpy.state.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
+from etcdpy.state.mvcc.history_migration import migrate_history
+from etcdpy.state.mvcc.index_scan import range_bound
+from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, KeyCounts
+from etcdpy.state.mvcc.key_index import (
+    TOMBSTONE_BYTES,
+    KeyMeta,
+    Row,
+    attachment_bounds,
+    attachments,
+    decode_meta,
+    entry_before,
+    live_entry_before,
+)
+from etcdpy.state.mvcc.metrics import StoreMetrics
+from etcdpy.state.mvcc.range_cache import RangeCache
+from etcdpy.state.mvcc.range_count import PageCounts
+from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
+from etcdpy.state.mvcc.record_pages import record_pages
+from etcdpy.state.mvcc.records import (
+    DELETE,
+    PUT,
+    REVISION_BYTES,
+    Event,
+    encode_main,
+    is_tombstone,
+    key_of,
+    main_of,
+)
+from etcdpy.state.mvcc.txn import WriteTxn
+from etcdpy.state.mvcc.values import Values
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
+
+_KEY: Final = Bucket.KEY.value
+_INDEX: Final = Bucket.INDEX.value
+_ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
+_CREATE_REVISION_TAG: Final = b"\x10"
+_RECORD_PAGE_ROWS_MAX: Final = 256
+# Rows per page when iterating over a range, for example to delete it.
+PAGE_ROWS: Final = 256
+
+
+class Store:
+    """Keys, values and their history in one backend.
+
+    Attributes:
+        revision: the current revision. Only `WriteTxn.end` changes it.
+        compact_revision: the oldest readable revision, or -1 if nothing was compacted.
+        rows_max: the maximum number of rows that one step of a long operation may visit.
+        range_cache: cached Range responses. A write invalidates those whose range contains its key.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        *,
+        segment_keys_max: int = SEGMENT_KEYS_MAX,
+        metrics: StoreMetrics | None = None,
+        rows_max: int = sys.maxsize,
+    ) -> None:
+        self.backend = backend
+        self.rows_max = rows_max
+        self.metrics = StoreMetrics() if metrics is None else metrics
+        self.compactor = Compactor(backend, self.metrics)
+        self.compact_revision = self.compactor.revision
+        migrate_history(backend, self.compactor.finished_revision)
+        last = backend.last(_KEY)
+        self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
+        self._values = Values(backend)
+        self.counts = KeyCounts(backend, segment_keys_max)
+        self.page_counts = PageCounts()
+        self.range_cache = RangeCache()
+        self.open_txn: WriteTxn | None = None
+        self._hidden_txn: WriteTxn | None = None
+
+    # Reads.
+
+    def current(self, key: bytes) -> KeyMeta | None:
+        """Return the metadata of a live key, or None if there is none."""
+        self.metrics.ranges += 1
+        entry = self.backend.get(_INDEX, key)
+        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the current KeyValue of a key, or None if there is none."""
+        self.metrics.ranges += 1
+        entry = self.backend.get(_INDEX, key)
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            return None
+        return self._values.read(entry)
+
+    @property
+    def next_revision(self) -> bytes:
+        """An encoded revision just after all writes so far, including those of the open transaction."""
+        txn = self.open_txn
+        return txn.next_revision if txn is not None and txn.has_written else encode_main(self.revision + 1)
+
+    def open_range(self, request: RangeRequest, default_revision: int = 0) -> RangeReader:
+        """Return a reader for a validated Range request.
+
+        If the request has no revision, it reads at `default_revision`. If that is 0 too, it reads the current
+        state, including the open transaction's writes so far.
+
+        Raises:
+            Compacted, FutureRevision: the revision cannot be read.
+        """
+        self.metrics.ranges += 1
+        revision: int = request.revision
+        if revision <= 0:
+            revision = default_revision
+        if revision > 0:
+            self.check_revision(revision)
+        return RangeReader(self, self._values, request, revision)
+
+    def range(
+        self,
+        key: bytes,
+        range_end: bytes = b"",
+        *,
+        revision: int = 0,
+        limit: int = 0,
+        count_only: bool = False,
+        keys_only: bool = False,
+    ) -> RangeResult:
+        """Read a whole range at once, for tools and checks. The arguments are `RangeRequest` fields."""
+        if not (range_end or revision or count_only or keys_only):
+            kv = self.get(key)
+            return RangeResult([], 0, self.revision) if kv is None else RangeResult([kv], 1, self.revision)
+        reader = self.open_range(
+            RangeRequest(
+                key=key,
+                range_end=range_end,
+                revision=revision,
+                limit=limit,
+                count_only=count_only,
+                keys_only=keys_only,
+            )
+        )
+        kvs = reader.read_all()
+        return RangeResult(kvs, reader.count, self.revision)
+
+    def index_rows(self, key: bytes, range_end: bytes) -> Iterator[Row]:
+        """Yield (key, index entry) for a range, including deleted keys. Safe to interleave with writes."""
+        if range_end:
+            yield from self._paged_rows(_INDEX, key, range_bound(key, range_end))
+        elif (entry := self.backend.get(_INDEX, key)) is not None:
+            yield key, entry
+
+    def count_rows(self, key: bytes, range_end: bytes, rows_max: int) -> int:
+        """Return the number of rows that `index_rows` yields, or `rows_max` if there are more."""
+        rows = 0
+        for _ in self.index_rows(key, range_end):
+            rows += 1
+            if rows == rows_max:
+                break
+        return rows
+
+    def read_value(self, entry: bytes) -> bytes:
+        """Return the KeyValue of a live index entry."""
+        return self._values.read_many([entry], kept=False)[0]
+
+    def attached_keys(self, lease_id: int) -> Iterator[bytes]:
+        """Yield the keys of a lease in order. Safe to interleave with writes."""
+        start, end = attachment_bounds(lease_id)
+        for row, _ in self._paged_rows(_ATTACHMENTS, start, end):
+            yield row[len(start) :]
+
+    def attached_page(self, lease_id: int, key: bytes, keys_max: int) -> tuple[list[bytes], bytes | None]:
+        """Return a page of a lease's keys, starting at `key`, and the next page's start or None."""
+        prefix, end = attachment_bounds(lease_id)
+        rows, position = self.backend.page(_ATTACHMENTS, prefix + key, end, min(keys_max, self.rows_max))
+        keys = [row[0][len(prefix) :] for row in rows]
+        return keys, None if position is None else position[len(prefix) :]
+
+    def _paged_rows(self, bucket: int, start: bytes, end: bytes | None) -> Iterator[Row]:
+        position: bytes | None = start
+        size = PIECE_ROWS_MIN  # start small, because most ranges are short
+        while position is not None:
+            rows, position = self.backend.page(bucket, position, end, min(size, self.rows_max))
+            yield from rows
+            size = PAGE_ROWS
+
+    def check_revision(self, revision: int) -> None:
+        """Raise FutureRevision or Compacted if a revision cannot be read."""
+        if revision > self.revision:
+            raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
+        if revision < self.compact_revision:
+            raise Compacted(f"revision {revision} is before {self.compact_revision}")
+
+    def get_at(self, key: bytes, revision: int) -> bytes | None:
+        """Return a key's KeyValue at a revision, or None if it is absent or the revision is unreadable."""
+        if not max(self.compact_revision, 1) <= revision <= self.revision:
+            return None
+        entry = live_entry_before(self.backend, key, encode_main(revision + 1))
+        return None if entry is None else self._values.read(entry)
+
+    def versions(self, key: bytes, before: int, limit: int) -> list[tuple[int, KeyMeta | None]]:
+        """Return up to `limit` readable versions of a key older than revision `before`, newest first.
+
+        Each item is a revision at which the version can be read, and its metadata (None for a deletion).
+        """
+        found: list[tuple[int, KeyMeta | None]] = []
+        oldest = self.compact_revision
+        entry = self.backend.get(_INDEX, key)
+        while entry is not None and len(found) < limit and before > oldest:
+            entry = entry_before(self.backend, entry, encode_main(before))
+            if entry is not None:
+                # A version older than the compaction is readable only at the compacted revision.
+                before = max(main_of(entry), oldest)
+                if len(entry) != TOMBSTONE_BYTES:
+                    found.append((before, decode_meta(entry)))
+                elif before > oldest:
+                    found.append((before, None))
+        return found
+
+    def previous(self, event: Event) -> bytes | None:
+        """Return the KeyValue that an event replaced, or None if there was none or it is compacted.
+
+        If a transaction writes a key twice, readers never see the first value, so both events report the
+        value from before the transaction.
+        """
+        if event.create:
+            return None
+        before = event.previous
+        if before is not None and main_of(before) < event.mod_revision > self.compact_revision:
+            return self.backend.get(_KEY, before)
+        return self.get_at(event.key, event.mod_revision - 1)
+
+    def held_previous(self, event: Event) -> bytes | None:
+        """Like `previous`, but valid after a compaction if the caller has a hold on the prior revision."""
+        entry = None if event.create else self.backend.get(_INDEX, event.key)
+        if entry is not None:
+            entry = entry_before(self.backend, entry, encode_main(event.mod_revision))
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            return None
+        return self.backend.get(_KEY, entry[:REVISION_BYTES])
+
+    def hold(self, revision: int) -> ReadHold:
+        """Return a hold that stops compactions from removing data needed at `revision` or later."""
+        return self.compactor.hold(revision)
+
+    def events_between(self, start_revision: int, end_revision: int) -> Iterator[Event]:
+        """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""
+        if start_revision > end_revision:
+            return
+        prefix = encode_main(start_revision)
+        main, created_now = start_revision, _CREATE_REVISION_TAG + encode_varint(start_revision)
+        for revision, kv in self._paged_records(prefix, encode_main(end_revision + 1)):
+            if not revision.startswith(prefix):
+                prefix = revision[:8]
+                main = main_of(prefix)
+                created_now = _CREATE_REVISION_TAG + encode_varint(main)
+            key = key_of(kv)
+            if not key:
+                continue  # the empty record that a restore writes to bump the revision
+            if is_tombstone(revision):
+                yield Event(DELETE, key, kv, main, False, 0, None)
+            else:
+                # create_revision is the field after the key. If it is this revision, the put created the key.
+                key_end = 1 + len(encode_varint(len(key))) + len(key)
+                yield Event(PUT, key, kv, main, kv.startswith(created_now, key_end), 0, None)
+
+    def _paged_records(self, start: bytes, end: bytes) -> Iterator[Row]:
+        for rows in record_pages(self.backend, start, end, min(_RECORD_PAGE_ROWS_MAX, self.rows_max)):
+            yield from rows
+
+    def attached_leases(self) -> Iterator[tuple[int, bytes]]:
+        """Yield all (lease, key) pairs of live keys."""
+        return attachments(self.backend, self.rows_max)
+
+    # Compaction and hashes.
+
+    def compact(self, revision: int) -> None:
+        """Compact history before `revision`. Reads see it at once; `compactor.step` removes the records."""
+        if revision <= self.compact_revision:
+            raise Compacted(f"revision {revision} is already compacted: {self.compact_revision}")
+        if revision > self.revision:
+            raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
+        self.compactor.schedule(revision)
+        self.compact_revision = revision
+        self._values.evict()  # otherwise replaced values would fill the cache of a small store
+
+    def hash_kv(self, revision: int = 0) -> HashKV:
+        """Compute HashKV synchronously. At a recent compaction's revision, return that compaction's hash."""
+        return run_job(self.compactor.hash_job(revision, self.rows_max) or self.hash_kv_job(revision))
+
+    def hash_kv_job(self, revision: int) -> HashKVJob:
+        """Return a job that computes HashKV at a revision (0: the current one). Close it after use.
+
+        Raises:
+            Compacted, FutureRevision: the revision cannot be read.
+        """
+        if revision > 0:
+            self.check_revision(revision)
+        # A running compaction removes only records that the hash omits. The hold blocks later compactions.
+        compacted = self.compact_revision
+        return HashKVJob(
+            self.backend, revision or self.revision, compacted, self.compactor.hold(compacted), self.rows_max
+        )
+
+    def hash(self) -> int:
+        """Compute the hash of all of etcd's buckets at once; `HashAllJob` does the same in steps."""
+        self.backend.flush_sync()
+        return run_job(HashAllJob(self.backend.view()))
+
+    # Writes.
+
+    def begin(self) -> WriteTxn:
+        """Open the transaction for one Raft entry. If it writes nothing, calling `end` is optional."""
+        before = self.open_txn
+        assert before is None or not before.has_written, f"open transaction after {self.revision}"
+        self.open_txn = WriteTxn(self)
+        return self.open_txn
+
+    def begin_staging(self) -> None:
+        """Isolate the open transaction's writes, so that it can run in steps with reads in between.
+
+        The store then has two views: the *staged* view, in which the transaction runs, and the *public* view,
+        which has none of its writes. The staged view becomes active. The transaction must not have written
+        yet, the backend must have been flushed, and nothing may write to the public view.
+        """
+        self.backend.begin_staging()
+        self.counts.begin_staging()
+
+    def switch_view(self) -> None:
+        """Change from the staged view to the public one, or back."""
+        if self.open_txn is not None:
+            self.open_txn.drop_events(self.rows_max)
+        self.open_txn, self._hidden_txn = self._hidden_txn, self.open_txn
+        self.backend.switch_view()
+        self.counts.switch_view()
+
+    def end_staging(self) -> None:
+        """Publish the staged writes by making the staged view, which must be active, the only view."""
+        assert self.open_txn is not None, "the public view is the current one"
+        self.backend.end_staging()

@@ -1,0 +1,238 @@
+"""The write transaction of one Raft entry.
+
+All writes in a transaction share the main revision, and each written key gets the next sub-revision. Writes
+go straight into the backend's open batch, so the transaction reads its own writes. There is no rollback: the
+applier checks everything that can fail before it writes.
+"""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.state.mvcc.key_index import (
+    TOMBSTONE_BYTES,
+    KeyMeta,
+    decode_live_entry,
+    decode_meta,
+    depth_of,
+    encode_entry,
+    is_attached,
+    link,
+    move_attachment,
+)
+from etcdpy.state.mvcc.records import (
+    DELETE,
+    PUT,
+    REVISION_BYTES,
+    TOMBSTONE_MARK,
+    Event,
+    encode_deleted,
+    encode_key_value,
+    encode_revision,
+)
+from etcdpy.storage.backend import Bucket
+
+if TYPE_CHECKING:
+    from etcdpy.proto.rpc_pb2 import RangeRequest
+    from etcdpy.state.mvcc.range_reader import RangeReader
+    from etcdpy.state.mvcc.store import Store
+
+_KEY: Final = Bucket.KEY.value
+_INDEX: Final = Bucket.INDEX.value
+# Maximum number of deleted keys that one span in `WriteTxn.key_spans` summarizes.
+_SPAN_EVENTS: Final = 256
+
+
+class WriteTxn:
+    """A write transaction, opened by `Store.begin` and closed by `end`. Only one is open at a time."""
+
+    __slots__ = (
+        "_backend",
+        "_changes",
+        "_events",
+        "_found_entry",
+        "_found_key",
+        "_main",
+        "_metrics",
+        "_operations",
+        "_spans",
+        "_store",
+    )
+
+    def __init__(self, store: "Store") -> None:
+        self._store = store
+        self._backend = store.backend
+        self._main = store.revision + 1
+        self._events: list[Event] = []
+        self._spans: list[tuple[bytes, bytes]] | None = None
+        self._changes = 0
+        self._metrics = store.metrics
+        self._operations = 0
+        # The key and index entry cached by `current_before_write`. Valid until the first write.
+        self._found_key = b""
+        self._found_entry: bytes | None = None
+
+    @property
+    def revision(self) -> int:
+        """The revision that the store would have if the transaction ended now."""
+        return self._main if self._changes else self._main - 1
+
+    @property
+    def next_revision(self) -> bytes:
+        """The encoded revision of the next write."""
+        return encode_revision(self._main, self._changes)
+
+    @property
+    def compact_revision(self) -> int:
+        return self._store.compact_revision
+
+    @property
+    def has_written(self) -> bool:
+        return self._changes > 0
+
+    @property
+    def has_dropped_events(self) -> bool:
+        """Whether `drop_events` has discarded events, so that `end` returns an incomplete list."""
+        return self._changes > len(self._events)
+
+    def drop_events(self, events_max: int) -> None:
+        """Discard the buffered events if there are more than `events_max`. The store still has them."""
+        if self._changes > events_max:
+            self._spans = self.key_spans()
+            self._events = []
+
+    def key_spans(self) -> list[tuple[bytes, bytes]]:
+        """Return inclusive (first key, last key) spans that together cover all changed keys."""
+        spans = self._spans or []
+        for start in range(0, len(self._events), _SPAN_EVENTS):
+            events = self._events[start : start + _SPAN_EVENTS]
+            deleted = [event.key for event in events if event.type == DELETE]
+            if deleted:
+                spans.append((min(deleted), max(deleted)))
+            spans += [(event.key, event.key) for event in events if event.type != DELETE]
+        return spans
+
+    def finish_checks(self) -> None:
+        """Count the reads of the compares and validations as a separate transaction, as etcd does."""
+        self._metrics.count_txn(self._operations)
+        self._operations = 0
+
+    def current(self, key: bytes) -> KeyMeta | None:
+        self._operations += 1
+        return self._store.current(key)
+
+    def current_before_write(self, key: bytes) -> KeyMeta | None:
+        """Like `current`, but cache the index entry so that the first write need not look it up again.
+
+        Use this only in a transaction that runs in one step. Between steps, a compaction could remove the
+        cached entry of a deleted key.
+        """
+        self._operations += 1
+        self._metrics.ranges += 1
+        self._found_key = key
+        self._found_entry = entry = self._backend.get(_INDEX, key)
+        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+
+    def get(self, key: bytes) -> bytes | None:
+        self._operations += 1
+        return self._store.get(key)
+
+    def open_range(self, request: "RangeRequest") -> "RangeReader":
+        """Like `Store.open_range`. The reader stays usable after the transaction has ended."""
+        self._operations += 1
+        return self._store.open_range(request)
+
+    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
+        assert key, "a key has at least one byte"
+        metrics = self._metrics
+        metrics.puts += 1
+        metrics.put_bytes += len(key) + len(value)
+        self._operations += 1
+        main, backend = self._main, self._backend
+        revision = encode_revision(main, self._changes)
+        create_revision, version, lease_before, depth = main, 0, 0, 0
+        previous = None
+        is_found = key == self._found_key and not self._changes
+        entry = self._found_entry if is_found else backend.get(_INDEX, key)
+        if entry is not None:
+            if len(entry) == TOMBSTONE_BYTES:
+                depth = depth_of(backend, entry)
+            else:
+                create_revision, version, lease_before, depth = decode_live_entry(entry)
+                previous = entry[:REVISION_BYTES]
+            link(backend, revision, entry, depth + 1)
+        data = encode_key_value(key, create_revision, main, version + 1, value, lease)
+        backend.put(_KEY, revision, data)
+        backend.put(_INDEX, key, encode_entry(revision, create_revision, version + 1, lease, depth + 1))
+        if previous is None:
+            self._store.counts.add(key)
+        if lease != lease_before or (lease and not is_attached(backend, key, lease)):
+            move_attachment(backend, key, lease_before, lease)
+        self._changes += 1
+        self._events.append(Event(PUT, key, data, main, previous is None, lease, previous))
+
+    def delete_key(self, key: bytes) -> bool:
+        """Delete one key and return whether it existed. This is a faster form of `delete_range(key)`."""
+        self._metrics.deletes += 1
+        self._operations += 1
+        is_found = key == self._found_key and not self._changes
+        entry = self._found_entry if is_found else self._backend.get(_INDEX, key)
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            return False
+        self._delete(key, entry)
+        return True
+
+    def delete_range(self, key: bytes, range_end: bytes = b"") -> int:
+        """Delete the live keys of the range in key order and return their number."""
+        before = self._changes
+        for _ in self.deleting(key, range_end, False):
+            pass
+        return self._changes - before
+
+    def deleting(self, key: bytes, range_end: bytes, with_values: bool) -> Iterator[tuple[bytes, bytes]]:
+        """Delete the live keys of the range in key order, one per iteration.
+
+        Yield each deleted key with its last KeyValue, which is empty unless `with_values`. For each existing
+        tombstone, yield an empty key, so that the caller can account for the time spent skipping it.
+        """
+        self._metrics.deletes += 1
+        self._operations += 1
+        if with_values:  # etcd reads the previous values with a separate range operation
+            self._metrics.ranges += 1
+            self._operations += 1
+        for row_key, entry in self._store.index_rows(key, range_end):
+            if len(entry) == TOMBSTONE_BYTES:
+                yield b"", b""
+            else:
+                self._delete(row_key, entry)
+                yield row_key, self._store.read_value(entry) if with_values else b""
+
+    def _delete(self, key: bytes, entry: bytes) -> None:
+        backend = self._backend
+        revision = encode_revision(self._main, self._changes)
+        _, _, lease, depth = decode_live_entry(entry)
+        link(backend, revision, entry, depth + 1)
+        backend.put(_KEY, revision + TOMBSTONE_MARK, encode_deleted(key))
+        backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
+        self._store.counts.remove(key)
+        if lease:
+            move_attachment(backend, key, lease, 0)
+        data = encode_deleted(key, self._main)
+        self._changes += 1
+        self._events.append(Event(DELETE, key, data, self._main, False, lease, entry[:REVISION_BYTES]))
+
+    def end(self) -> list[Event]:
+        """Publish the changes, if any, as the store's next revision, and return their events."""
+        store, events = self._store, self._events
+        assert store.open_txn is self, "the transaction has ended already"
+        assert store.revision == self._main - 1, f"revision {self._main} after {store.revision}"
+        if self._operations > 1:
+            self._metrics.txns += 1
+        if store.range_cache.is_used:
+            if self.has_dropped_events:
+                store.range_cache.clear()
+            for event in events:
+                store.range_cache.invalidate(event.key)
+        if self._changes:
+            store.revision = self._main
+        store.open_txn = None
+        return events

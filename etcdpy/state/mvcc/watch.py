@@ -1,0 +1,703 @@
+"""The watch hub, which delivers events to watchers and tracks the revision that each has reached.
+
+A watcher's states (`WatchState`) and transitions:
+
+    state                      event                                                    next state
+    -------------------------  -------------------------------------------------------  ----------
+    (created by `watch`)       start revision is 0 or the next revision                 synced
+                               start revision is already published                      unsynced
+                               start revision is after the next revision                waiting
+    waiting: its start         its start revision is published                          synced
+      revision is still ahead  more watchers start there than one step can serve        unsynced
+                               a snapshot reaches its start revision (`restore`)        unsynced
+    synced: receives each      its sink refuses a response                              victim
+      revision as published    a revision that it may need is deferred                  unsynced
+                               a snapshot replaces the store (`restore`)                unsynced
+    unsynced: `catch_up`       it reaches the hub's revision                            synced
+      reads its missed events  its sink refuses a response                              victim
+      from the store           its next revision is compacted                           closed
+    victim: receives nothing   its sink accepts responses again (`resume`)              unsynced
+    any                        `cancel`                                                 closed
+
+A lagging watcher is synced again only after it has read every missed revision, so no event is lost or
+repeated. `catch_up` reads for many watchers at once. A victim stores only the revision at which it stopped,
+so a slow client costs no memory here. If its sink refused because of the server's memory budget and not
+because of a slow client, compactions wait for the victim (`hold_back`).
+
+Every call does a bounded amount of work. Responses that do not fit in one step wait in an *outbox*. A
+revision with too many events is *deferred* (`put_off`): its watchers become unsynced, and compactions wait
+for them. `catch_up` empties the outbox before it reads the store, so each watcher's responses stay in order.
+
+The hub runs on the event loop and uses no clock or socket: responses go to a `WatchSink`, `tick` takes the
+time as an argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` never calls the new
+watcher's sink, so the sink can confirm the watch before its first event.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from etcdpy.state.mvcc.interval_tree import OPEN_END
+from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder
+from etcdpy.state.mvcc.watch_history import HistoryPass
+from etcdpy.state.mvcc.watcher import EmptyWatchRange, WatchableStore, Watcher, WatchSink, WatchState
+from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from etcdpy.state.mvcc.compaction import ReadHold
+    from etcdpy.state.mvcc.records import Event
+
+__all__ = [
+    "WatchHub",
+    "Watcher",
+    "WatchState",
+    "WatchSink",
+    "WatchableStore",
+    "EmptyWatchRange",
+    "NO_PUT",
+    "NO_DELETE",
+]
+
+# Maximum rows or responses per step, unless the store's `rows_max` is lower.
+STEP_ROWS_MAX: Final = 1024
+# Maximum number of watchers served by one catch-up pass over several revisions.
+CATCH_UP_WATCHERS_MAX: Final = 512
+# Maximum concurrent catch-up passes over large revisions. Each holds its revision's events in memory.
+LARGE_PASSES_MAX: Final = 4
+# Defer delivery once the backlog of unsent (event, watcher group) matches exceeds this many steps of work.
+UNSENT_STEPS_MAX: Final = 32
+PROGRESS_INTERVAL_S: Final = 600.0
+# Merge the events of several revisions into one response up to this size, since clients limit message sizes.
+PENDING_BYTES_MAX: Final = 64 * 1024
+
+K = TypeVar("K")
+
+NO_PUT: Final = 0
+NO_DELETE: Final = 1
+
+
+class _PendingEvents:
+    """The encoded, undelivered events of one or more revisions for one watcher group.
+
+    Attributes:
+        watchers: the recipients, fixed when the events enter the outbox.
+        sent: the number of recipients served so far.
+    """
+
+    __slots__ = ("events", "fields", "first_revision", "revision", "sent", "size", "watchers")
+
+    def __init__(self, revision: int, fields: list[bytes], size: int) -> None:
+        self.first_revision = self.revision = revision
+        self.fields = fields
+        self.size = size
+        self.watchers: tuple[Watcher, ...] = ()
+        self.sent = 0
+        self.events: EncodedEvents | None = None
+
+
+class _ProgressCheck:
+    """A progress request, queued in the outbox after all responses up to `revision`."""
+
+    __slots__ = ("done", "revision", "watchers")
+
+    def __init__(
+        self, watchers: Iterable[Watcher], revision: int, done: Callable[[int | None], None]
+    ) -> None:
+        self.watchers = watchers
+        self.revision = revision
+        self.done = done
+
+
+class WatchHub:
+    """All watchers of one member.
+
+    Attributes:
+        pending_revisions: the number of revisions with events for `flush` to deliver.
+        on_unsynced: called when `catch_up` has new work, so that the owner can schedule it.
+    """
+
+    def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
+        self._store = store
+        self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
+        self._revision = store.revision
+        self._progress_interval_s = progress_interval_s
+        self._synced = WatcherIndex()
+        self._pending: dict[WatcherGroup, _PendingEvents] = {}
+        self.pending_revisions = 0
+        self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
+        self._is_sending = False  # true from the start of a flush until the outbox is empty
+        self._unsent_matches = 0
+        self._waiting: dict[int, dict[Watcher, None]] = {}
+        self._unsynced: dict[int, dict[Watcher, None]] = {}  # keyed by next revision
+        self._arrivals: dict[Watcher, None] = {}  # unsynced watchers, in the order they fell behind
+        self._passes: deque[HistoryPass] = deque()
+        self._turn = 0
+        self._holders: dict[ReadHold, int] = {}  # number of watchers that share each hold
+        self._victims: dict[WatchSink, dict[Watcher, None]] = {}
+        self._held_back: set[WatchSink] = set()
+        # When each watcher is due for a progress response. All share one interval, so insertion order is
+        # deadline order.
+        self._progress_due_at: dict[Watcher, float] = {}
+        self._new_progress_watchers: dict[Watcher, None] = {}
+        self.delivered_events = 0
+        self.delivered_responses = 0
+        # Open streams, with or without watchers, and the end of each stream's progress interval.
+        self._new_streams: dict[WatchSink, None] = {}
+        self._intervals: dict[WatchSink, float] = {}
+        self.on_unsynced: Callable[[], None] = _do_nothing
+
+    # State.
+
+    @property
+    def revision(self) -> int:
+        """The last published revision."""
+        return self._revision
+
+    @property
+    def has_unsynced(self) -> bool:
+        """Whether `catch_up` has work."""
+        return bool(self._unsynced or self._passes) or self._is_sending
+
+    @property
+    def synced_watchers(self) -> int:
+        """The number of watchers that are up to date, including those with a future start revision."""
+        return self._synced.size + sum(map(len, self._waiting.values()))
+
+    @property
+    def slow_watchers(self) -> int:
+        """The number of lagging watchers, which are those in the unsynced and victim states."""
+        return len(self._arrivals) + sum(map(len, self._victims.values()))
+
+    @property
+    def streams(self) -> int:
+        """The number of open streams."""
+        return len(self._new_streams) + len(self._intervals)
+
+    # Streams and watchers.
+
+    def open_stream(self, sink: WatchSink) -> None:
+        """Count a stream as open."""
+        self._new_streams[sink] = None
+
+    def close_stream(self, sink: WatchSink) -> None:
+        """Count a stream as closed. Its watchers have to be cancelled one by one."""
+        self._new_streams.pop(sink, None)
+        self._intervals.pop(sink, None)
+        self._held_back.discard(sink)
+
+    def watch(
+        self,
+        key: bytes,
+        range_end: bytes = b"",
+        start_revision: int = 0,
+        *,
+        watch_id: int,
+        sink: WatchSink,
+        prev_kv: bool = False,
+        filters: Iterable[int] = (),
+        fragment: bool = False,
+        progress_notify: bool = False,
+    ) -> Watcher:
+        """Add a watcher. Start revision 0 means the next revision; an empty key means the lowest key.
+
+        Raises:
+            EmptyWatchRange: the range ends at or before its start.
+        """
+        assert start_revision >= 0, f"the caller has to refuse the start revision {start_revision}"
+        key = key or b"\0"
+        if range_end and range_end != OPEN_END and range_end <= key:
+            raise EmptyWatchRange(f"[{key!r}, {range_end!r}) is empty")
+        mask = 0
+        for event_filter in filters:
+            if event_filter in (NO_PUT, NO_DELETE):
+                mask |= 1 << event_filter  # a filter's value is the event type that it drops
+        watcher = Watcher(
+            key,
+            range_end,
+            start_revision,
+            watch_id=watch_id,
+            sink=sink,
+            prev_kv=prev_kv,
+            filters=mask,
+            fragment=fragment,
+        )
+        if start_revision in (0, self._revision + 1):
+            self.flush()
+            self._set_synced(watcher)
+        elif start_revision <= self._revision:
+            self._set_unsynced(watcher)
+        else:
+            watcher.state = WatchState.WAITING
+            self._waiting.setdefault(start_revision, {})[watcher] = None
+        if progress_notify:
+            self._new_progress_watchers[watcher] = None
+        return watcher
+
+    def cancel(self, watcher: Watcher) -> None:
+        """Remove a watcher. Cancelling a closed watcher is harmless."""
+        self.flush()
+        self._remove(watcher)
+        self._release(watcher)
+        watcher.state = WatchState.CLOSED
+        self._new_progress_watchers.pop(watcher, None)
+        self._progress_due_at.pop(watcher, None)
+
+    # New events.
+
+    def publish(self, revision: int, events: Sequence[Event]) -> None:
+        """Deliver the events of one revision at once."""
+        self.collect(revision, events)
+        self.flush()
+        while self._is_sending:
+            self._send_some()
+
+    def collect(self, revision: int, events: Sequence[Event]) -> None:
+        """Encode the events of one revision for the next `flush`.
+
+        Revisions are delivered in batches, because one response with five events costs the client half as
+        much as five responses. The caller must pass every revision of the store, in order.
+        """
+        assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
+        self._revision = revision
+        if self._waiting and revision in self._waiting:
+            self._start_waiting(revision)
+        if not self._synced.size:
+            return
+        positions_by_group: dict[WatcherGroup, list[int]] = {}
+        matches_max = UNSENT_STEPS_MAX * self._rows_max
+        for position, event in enumerate(events):
+            if self._unsent_matches > matches_max:
+                self._fall_behind(self._take_synced(), revision)
+                return
+            groups = self._synced.find(event.key)
+            if groups:
+                self._unsent_matches += len(groups) + (len(event.kv) >> 10)
+            for group in groups:
+                if group.watchers and group.accepts(event.type):
+                    positions_by_group.setdefault(group, []).append(position)
+        if not positions_by_group:
+            if not (self._pending or self._outbox):
+                # Cap the backlog count here, because no flush will follow to reset it.
+                self._unsent_matches = min(self._unsent_matches, self._rows_max)
+            return
+        self.pending_revisions += 1
+        encoder = EventEncoder(self._store.previous)
+        for group, positions in positions_by_group.items():
+            prev_kv = group.prev_kv
+            fields = [encoder.encode(position, events[position], prev_kv) for position in positions]
+            self._add_pending(group, revision, fields)
+
+    def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
+        """Publish a revision without its events. Affected watchers read them from the store later.
+
+        `spans` are inclusive key ranges that cover all changed keys. Watchers outside them stay synced.
+        """
+        assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
+        self._revision = revision
+        if revision in self._waiting:
+            self._start_waiting(revision)
+        self._close_pending()
+        behind = self._synced.overlapping(spans)
+        for watcher in behind:
+            self._synced.remove(watcher)
+        self._fall_behind(behind, revision)
+
+    def _start_waiting(self, revision: int) -> None:
+        watchers = list(self._waiting.pop(revision))
+        if len(watchers) > self._rows_max:
+            self._fall_behind(watchers, revision)
+            return
+        for watcher in watchers:
+            self._set_synced(watcher)
+
+    def _take_synced(self) -> list[Watcher]:
+        self._close_pending()
+        watchers = self._synced.watchers()
+        self._synced = WatcherIndex()
+        return watchers
+
+    def _fall_behind(self, watchers: list[Watcher], revision: int) -> None:
+        """Mark watchers as unsynced from `revision` on, and delay compactions until they catch up."""
+        if watchers:
+            hold = self._store.hold(revision - 1)
+            self._holders[hold] = len(watchers)
+            for watcher in watchers:
+                watcher.next_revision, watcher.hold = revision, hold
+                self._set_unsynced(watcher)
+
+    def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
+        size = sum(map(len, fields))
+        pending = self._pending.get(group)
+        if pending is not None and pending.size + size > PENDING_BYTES_MAX:
+            self._close_group(group)
+            pending = None
+        if pending is None:
+            self._pending[group] = _PendingEvents(revision, fields, size)
+        else:
+            pending.revision = revision
+            pending.fields += fields
+            pending.size += size
+
+    def flush(self) -> None:
+        """Deliver the collected events. Any work beyond one step is left to `catch_up`."""
+        if not self._is_sending:
+            self._close_pending()
+            self._send_some()
+
+    def _close_pending(self) -> None:
+        """Move all collected events to the outbox."""
+        if self._pending:
+            for group, pending in self._pending.items():
+                pending.watchers = tuple(group.watchers)
+                self._outbox.append(pending)
+            self._pending = {}
+
+    def _close_group(self, group: WatcherGroup) -> None:
+        pending = self._pending.pop(group)
+        pending.watchers = tuple(group.watchers)
+        self._outbox.append(pending)
+
+    def _send_some(self) -> None:
+        """Send one step's worth of responses from the outbox."""
+        outbox, rows = self._outbox, self._rows_max
+        self._is_sending = True  # guards against a sink that calls `flush` reentrantly
+        while outbox and rows > 0:
+            item = outbox[0]
+            if isinstance(item, _PendingEvents):
+                rows -= self._deliver(item, rows)
+                if item.sent < len(item.watchers):
+                    break
+            else:
+                rows -= self._check_progress(item)
+            outbox.popleft()
+        if outbox:
+            self.on_unsynced()
+            return
+        self._is_sending = False
+        if not self._pending:
+            self.pending_revisions = 0
+        self._unsent_matches = 0
+
+    def _deliver(self, pending: _PendingEvents, rows: int) -> int:
+        """Send `pending` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
+        events = pending.events
+        if events is None:
+            events = pending.events = EncodedEvents(pending.fields, 0, pending.size)
+        watchers = pending.watchers
+        if pending.sent or len(watchers) * events.rows > rows:
+            watchers = watchers[pending.sent : pending.sent + 1 + (rows - 1) // events.rows]
+        pending.sent += len(watchers)
+        accepted, revision, synced = 0, pending.revision, WatchState.SYNCED
+        for watcher in watchers:
+            if watcher.state is not synced and not _lacks_only_later(watcher, revision):
+                continue
+            if watcher.sink.deliver(watcher, revision, events):
+                watcher.is_quiet = False
+                accepted += 1
+            elif watcher.state is not WatchState.CLOSED:
+                self._remove(watcher)
+                self._release(watcher)  # the watcher's hold does not cover these revisions
+                watcher.next_revision = pending.first_revision
+                self._set_victim(watcher)
+        self.delivered_events += len(events) * accepted
+        self.delivered_responses += accepted
+        return len(watchers) * events.rows
+
+    # Older events.
+
+    def catch_up(self, limit_watchers: int = CATCH_UP_WATCHERS_MAX) -> bool:
+        """Run one step of draining the outbox and of catching up. Return whether work remains."""
+        if self._outbox:
+            self._send_some()
+        if not self._outbox:
+            self._step_pass(min(limit_watchers, self._rows_max))
+            self.flush()
+        return self.has_unsynced
+
+    def _step_pass(self, watchers_max: int) -> None:
+        """Run one step of a catch-up pass, which sends past events to unsynced watchers.
+
+        Running passes alternate with new ones, so that a large revision does not block other watchers.
+        """
+        served = {revision for history in self._passes for revision in history.revisions}
+        revisions = [revision for revision in self._unsynced if revision not in served]
+        self._turn += 1
+        if self._passes and not (revisions and self._turn % 2):
+            history: HistoryPass | None = self._passes.popleft()
+        else:
+            history = self._start_pass(revisions, watchers_max) if revisions else None
+        if history is None:
+            return
+        if any(revision in self._unsynced for revision in history.revisions) and history.step():
+            self._passes.append(history)
+        else:
+            history.close()
+
+    def _start_pass(self, revisions: list[int], watchers_max: int) -> HistoryPass | None:
+        """Start a catch-up pass at one of `revisions`, which unsynced watchers need next."""
+        oldest = self._store.compact_revision
+        if min(revisions) < oldest:
+            revisions = self._cancel_compacted(revisions, watchers_max)
+            if not revisions:
+                return None
+        first = self._choose_revision(revisions)
+        for hold in self._holders:
+            if not hold.is_broken:
+                oldest = min(oldest, hold.revision)
+        history = HistoryPass(self._store, first, self._revision, oldest, self._rows_max)
+        watchers: list[Watcher] = []
+        if not history.is_large:
+            for revision in sorted(
+                [revision for revision in revisions if first <= revision <= history.last + 1]
+            ):
+                watchers += islice(self._readers_at(revision), watchers_max - len(watchers))
+                if len(watchers) == watchers_max:
+                    break
+        elif sum(other.is_large for other in self._passes) < LARGE_PASSES_MAX:
+            watchers += self._readers_at(first)
+        history.start(watchers, self._deliver_history)
+        return history
+
+    def _choose_revision(self, revisions: list[int]) -> int:
+        """Return the revision at which the next catch-up pass starts.
+
+        Three strategies rotate: the oldest revision, so that its watchers catch up with others and share
+        their passes; the newest, which finishes soonest; and the revision of the longest-waiting watcher.
+        """
+        if self._turn % 3 == 1:
+            return min(revisions)
+        if self._turn % 3 == 2:
+            return max(revisions)
+        free = set(revisions)
+        return next(watcher.next_revision for watcher in self._arrivals if watcher.next_revision in free)
+
+    def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
+        """Cancel up to `watchers_max` watchers whose history is compacted. Return the usable revisions."""
+        compact_revision = self._store.compact_revision
+        readable: list[int] = []
+        lost: list[Watcher] = []
+        for revision in revisions:
+            watchers = self._unsynced[revision]
+            if revision < compact_revision:
+                lost += [watcher for watcher in watchers if not self._has_history(watcher)]
+            if any(map(self._has_history, watchers)):
+                readable.append(revision)
+        for watcher in lost[:watchers_max]:
+            if watcher.state is WatchState.UNSYNCED:  # unless a sink has just cancelled it
+                self.cancel(watcher)
+                watcher.sink.compacted(watcher, compact_revision)
+        return [revision for revision in readable if revision in self._unsynced]
+
+    def _readers_at(self, revision: int) -> Iterable[Watcher]:
+        return filter(self._has_history, self._unsynced.get(revision, ()))
+
+    def _has_history(self, watcher: Watcher) -> bool:
+        """Whether the store still has all revisions that the watcher needs."""
+        hold = watcher.hold
+        return watcher.next_revision >= self._store.compact_revision or not (hold is None or hold.is_broken)
+
+    def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> None:
+        """Deliver the events that an unsynced watcher lacks up to the revision `last`."""
+        accepted = events is None or watcher.sink.deliver(watcher, self._revision, events)
+        if accepted and events is not None:
+            watcher.is_quiet = False
+            self.delivered_events += len(events)
+            self.delivered_responses += 1
+        if watcher.state is not WatchState.UNSYNCED:
+            return  # cancelled by the sink
+        if not accepted:
+            self._remove(watcher)
+            self._set_victim(watcher)
+        elif last == self._revision:
+            self._remove(watcher)
+            self._release(watcher)
+            self._set_synced(watcher)
+        else:
+            _discard(self._unsynced, watcher.next_revision, watcher)  # it keeps its position in `_arrivals`
+            watcher.next_revision = last + 1
+            self._set_unsynced(watcher)
+
+    def hold_back(self, sink: WatchSink) -> None:
+        """Delay compactions for the watchers whose responses `sink` refuses, until `resume` is called.
+
+        A compaction that cannot wait any longer breaks the holds.
+        """
+        self._held_back.add(sink)
+
+    def resume(self, sink: WatchSink) -> None:
+        """Let a sink's blocked (victim) watchers catch up, because it accepts responses again."""
+        self._held_back.discard(sink)
+        for watcher in self._victims.pop(sink, ()):
+            self._set_unsynced(watcher)
+
+    def restore(self, store: WatchableStore) -> None:
+        """Switch to the store of a received snapshot. Watchers read the missed revisions from it."""
+        assert store.revision >= self._revision, f"snapshot at {store.revision}, hub is at {self._revision}"
+        self.flush()
+        while self._passes:
+            self._passes.pop().close()
+        for hold in self._holders:  # these holds belong to the old store
+            hold.is_broken = True
+            hold.release()
+        behind = self._take_synced()
+        for watcher in behind:
+            watcher.next_revision = self._revision + 1
+        for revision in [revision for revision in self._waiting if revision <= store.revision]:
+            behind += self._waiting.pop(revision)
+        self._store = store
+        self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
+        self._revision = store.revision
+        for watcher in behind:
+            self._set_unsynced(watcher)
+
+    # Progress responses.
+
+    def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
+        """Call `done` with a revision that all `watchers` have reached, or with None if any is lagging.
+
+        `done` runs immediately unless the outbox has responses to send first. `watchers` is iterated only
+        when the request reaches the front of the outbox.
+        """
+        self._close_pending()
+        self._outbox.append(_ProgressCheck(watchers, self._revision, done))
+        self.flush()
+
+    def _check_progress(self, check: _ProgressCheck) -> int:
+        """Answer a progress request, and return the cost in rows."""
+        count = newest = 0
+        for watcher in check.watchers:
+            count += 1
+            if not self._is_current(watcher):
+                check.done(None)
+                return 1 + count // 16
+            newest = max(newest, watcher.next_revision - 1)
+        if newest > check.revision:  # a watcher has passed the check's revision meanwhile, so retry
+            self.request_progress(check.watchers, check.done)
+        else:
+            check.done(check.revision if count else None)
+        return 1 + count // 16
+
+    def tick(self, now: float) -> int:
+        """Send progress responses to watchers that had no response for a whole interval.
+
+        Returns:
+            The number of streams whose interval has ended.
+        """
+        self.flush()
+        self._synced.sweep(self._rows_max)
+        due_at = self._progress_due_at
+        for watcher in self._new_progress_watchers:
+            due_at[watcher] = now + self._progress_interval_s
+        self._new_progress_watchers.clear()
+        due: list[Watcher] = []
+        for watcher, at in due_at.items():
+            if at > now or len(due) == self._rows_max:
+                break  # the next tick handles the rest
+            due.append(watcher)
+        for watcher in due:
+            if due_at.pop(watcher, None) is None:
+                continue  # cancelled by a sink earlier in this loop
+            due_at[watcher] = now + self._progress_interval_s
+            if watcher.is_quiet:
+                self.request_progress((watcher,), partial(_send_progress, watcher))
+            watcher.is_quiet = True
+        return self._end_intervals(now)
+
+    def _end_intervals(self, now: float) -> int:
+        ended = []
+        for sink, end in self._intervals.items():
+            if end > now:
+                break
+            ended.append(sink)
+        for sink in ended:  # re-inserted below, to keep the dict in deadline order
+            del self._intervals[sink]
+        for sink in (*ended, *self._new_streams):
+            self._intervals[sink] = now + self._progress_interval_s
+        self._new_streams.clear()
+        return len(ended)
+
+    # States of watchers.
+
+    def _is_current(self, watcher: Watcher) -> bool:
+        return watcher.state is WatchState.SYNCED and watcher.start_revision <= self._revision
+
+    def _set_synced(self, watcher: Watcher) -> None:
+        group = self._synced.group_of(watcher) if self._pending else None
+        if group is not None and group in self._pending:
+            self._close_group(group)  # the watcher must not receive events of earlier revisions
+        watcher.state = WatchState.SYNCED
+        watcher.next_revision = self._revision + 1
+        self._synced.add(watcher)
+
+    def _set_unsynced(self, watcher: Watcher) -> None:
+        is_first = not self._arrivals
+        self._arrivals[watcher] = None
+        watcher.state = WatchState.UNSYNCED
+        self._unsynced.setdefault(watcher.next_revision, {})[watcher] = None
+        if is_first:
+            self.on_unsynced()
+
+    def _remove(self, watcher: Watcher) -> None:
+        """Remove a watcher from the collection that tracks its current state."""
+        match watcher.state:
+            case WatchState.SYNCED:
+                self._synced.remove(watcher)
+            case WatchState.WAITING:
+                _discard(self._waiting, watcher.start_revision, watcher)
+            case WatchState.UNSYNCED:
+                _discard(self._unsynced, watcher.next_revision, watcher)
+                del self._arrivals[watcher]
+            case WatchState.VICTIM:
+                _discard(self._victims, watcher.sink, watcher)
+            case WatchState.CLOSED:
+                pass
+
+    def _release(self, watcher: Watcher) -> None:
+        """Release a watcher's hold, so that compactions no longer wait for it."""
+        hold, watcher.hold = watcher.hold, None
+        if hold is not None:
+            self._holders[hold] -= 1
+            if not self._holders[hold]:
+                del self._holders[hold]
+                hold.release()
+
+    def _set_victim(self, watcher: Watcher) -> None:
+        watcher.state = WatchState.VICTIM
+        self._victims.setdefault(watcher.sink, {})[watcher] = None
+        revision = watcher.next_revision - 1
+        if (
+            watcher.sink in self._held_back
+            and watcher.hold is None
+            and revision >= self._store.compact_revision
+        ):
+            hold = next(reversed(self._holders), None)  # watchers blocked on the same event share a hold
+            if hold is None or hold.is_broken or hold.revision != revision:
+                hold = self._store.hold(revision)
+            watcher.hold = hold
+            self._holders[hold] = self._holders.get(hold, 0) + 1
+
+
+def _do_nothing() -> None:
+    pass
+
+
+def _send_progress(watcher: Watcher, revision: int | None) -> None:
+    if revision is not None:
+        watcher.sink.progress(watcher, revision)
+
+
+def _lacks_only_later(watcher: Watcher, revision: int) -> bool:
+    """Whether an unsynced watcher fell behind after `revision`, and so gets `revision` from the outbox."""
+    return watcher.state is WatchState.UNSYNCED and watcher.next_revision > revision
+
+
+def _discard(groups: dict[K, dict[Watcher, None]], key: K, watcher: Watcher) -> None:
+    group = groups[key]
+    del group[watcher]
+    if not group:
+        del groups[key]

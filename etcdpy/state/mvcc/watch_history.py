@@ -1,0 +1,192 @@
+"""Read past events from the store for unsynced watchers, in steps.
+
+A *pass* starts at one revision, and serves the watchers that need that revision or a slightly later one next.
+It usually reads, encodes and delivers several revisions in one step. A revision with more rows than fit in
+one step gets its own pass, which serves all watchers waiting for it and delivers after reading the last row.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fields
+from etcdpy.state.mvcc.watcher import WatchState
+from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.state.mvcc.compaction import ReadHold
+    from etcdpy.state.mvcc.records import Event
+    from etcdpy.state.mvcc.watcher import WatchableStore, Watcher
+
+# Maximum bytes of key-values read per step.
+CATCH_UP_BYTES_MAX: Final = 8 * 1024 * 1024
+# Number of (event, watcher group) matches that cost as much as reading one row. Each KiB adds one match.
+MATCHES_PER_ROW: Final = 16
+# Cost, in rows read, of adding a watcher to a pass or of delivering to it and requeueing it.
+WATCHER_ROWS: Final = 4
+
+
+class _History:
+    """The past events for one watcher group: the encoded fields, and the revision of each."""
+
+    __slots__ = ("fields", "revisions")
+
+    def __init__(self) -> None:
+        self.revisions: list[int] = []
+        self.fields: list[bytes] = []
+
+
+class HistoryPass:
+    """One catch-up pass over past events. Call `start`, then `step` until it returns False, then `close`.
+
+    The constructor already reads the first rows.
+
+    Args:
+        first: the first revision to read.
+        end: the newest revision that may be read.
+        oldest: the oldest revision that no compaction has touched.
+
+    Attributes:
+        last: the last revision of the pass.
+        is_large: whether the first revision needs more than one step. If so, the pass covers only it.
+        revisions: the next revisions of the watchers that the pass serves.
+    """
+
+    def __init__(self, store: WatchableStore, first: int, end: int, oldest: int, rows_max: int) -> None:
+        self._store = store
+        self._first = first
+        self._oldest = oldest
+        self._rows_max = rows_max
+        self._hold: ReadHold = store.hold(max(first - 1, oldest))
+        self._events = store.events_between(first, end)
+        self._rows: list[Event] = []
+        self._has_more = self._read_rows()
+        self.is_large = self._has_more and self._rows[-1].mod_revision == first
+        self.last = max(first, self._rows[-1].mod_revision - 1) if self._has_more else end
+        self.revisions: list[int] = []
+        self._readers = WatcherIndex()
+        self._histories: dict[WatcherGroup, _History] = {}
+        # For a large revision: each group's events from earlier steps, joined into parts, and their count.
+        self._parts: dict[WatcherGroup, list[bytes]] = {}
+        self._counts: dict[WatcherGroup, int] = {}
+        self._steps: Iterator[bool] = iter(())
+
+    def start(
+        self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
+    ) -> None:
+        """Start serving `watchers`. `deliver` gets each watcher, its missing events or None, and `last`."""
+        self.revisions = list({watcher.next_revision for watcher in watchers})
+        self._steps = self._run(watchers, deliver)
+
+    def step(self) -> bool:
+        """Run one step and return whether work remains. The pass aborts if a compaction broke its hold."""
+        return not self._hold.is_broken and next(self._steps, False)
+
+    def close(self) -> None:
+        """Let compactions continue."""
+        self._hold.release()
+
+    def _run(
+        self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
+    ) -> Iterator[bool]:
+        rows = 0
+        for watcher in watchers:
+            if rows >= self._rows_max:
+                rows = 0
+                yield True
+            self._readers.add(watcher)
+            rows += WATCHER_ROWS
+        yield from self._match_rows()
+        while self.is_large and self._has_more and self._rows[-1].mod_revision == self._first:
+            yield True
+            self._has_more = self._read_rows()
+            yield from self._match_rows()
+        yield from self._deliver(deliver)
+
+    def _read_rows(self) -> bool:
+        """Read one step's rows, plus one to detect a revision boundary. Return whether more remain."""
+        rows: list[Event] = []
+        self._rows = rows
+        size = 0
+        for event in islice(self._events, self._rows_max + 1):
+            rows.append(event)
+            if size >= CATCH_UP_BYTES_MAX:
+                return True
+            size += len(event.kv)
+        return len(rows) > self._rows_max
+
+    def _match_rows(self) -> Iterator[bool]:
+        """Encode the rows for the groups that watch them.
+
+        If the step's budget runs out, the pass ends after the revision that is being encoded.
+        """
+        encoder = EventEncoder(self._previous)
+        matches, matches_max = 0, MATCHES_PER_ROW * self._rows_max
+        for position, event in enumerate(self._rows):
+            revision = event.mod_revision
+            if revision > self.last:
+                break
+            if matches >= matches_max:
+                matches = 0
+                self._join_histories()
+                yield True
+            for group in self._readers.find(event.key):
+                matches += 1
+                if group.accepts(event.type):
+                    history = self._histories.get(group)
+                    if history is None:
+                        history = self._histories[group] = _History()
+                    field = encoder.encode(position, event, group.prev_kv)
+                    history.revisions.append(revision)
+                    history.fields.append(field)
+                    matches += len(field) >> 10
+            if matches >= matches_max:
+                self.last = revision
+        self._join_histories()
+
+    def _previous(self, event: Event) -> bytes | None:
+        return self._store.held_previous(event) if event.mod_revision > self._oldest else None
+
+    def _join_histories(self) -> None:
+        """Join the events of a large revision, so that no later step has to visit each of them."""
+        if not self.is_large:
+            return
+        joined: dict[tuple[bytes, ...], list[bytes]] = {}  # groups with the same events share the bytes
+        for group, history in self._histories.items():
+            fields = tuple(history.fields)
+            parts = joined.get(fields)
+            if parts is None:
+                parts = joined[fields] = join_fields(history.fields)
+            self._parts.setdefault(group, []).extend(parts)
+            self._counts[group] = self._counts.get(group, 0) + len(fields)
+        self._histories = {}
+
+    def _deliver(self, deliver: Callable[[Watcher, EncodedEvents | None, int], None]) -> Iterator[bool]:
+        rows = 0
+        for group in self._readers.groups():
+            # Watchers at the same revision share the same bytes.
+            batches: dict[int, EncodedEvents | None] = {}
+            for watcher in list(group.watchers):
+                if rows >= self._rows_max:
+                    rows = 0
+                    yield True
+                revision = watcher.next_revision
+                if watcher.state is not WatchState.UNSYNCED or revision > self.last + 1:
+                    continue
+                if revision not in batches:
+                    batches[revision] = self._events_from(group, revision)
+                events = batches[revision]
+                rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
+                deliver(watcher, events, self.last)
+
+    def _events_from(self, group: WatcherGroup, revision: int) -> EncodedEvents | None:
+        if group in self._parts:
+            return EncodedEvents(self._parts.pop(group), self._counts[group])
+        history = self._histories.get(group)
+        if history is None or history.revisions[-1] < revision:
+            return None
+        return EncodedEvents(history.fields[bisect_left(history.revisions, revision) :])

@@ -1,0 +1,128 @@
+"""Find the watchers of a key, in groups, so that events are encoded once per group.
+
+A `WatcherGroup` holds the watchers that receive identical bytes: same key or range, same `prev_kv` and same
+filters. A thousand clients that watch one prefix form one group. Groups on single keys are in a dict, and
+groups on ranges are in an interval tree with one entry per distinct range.
+
+Changing the tree is much slower than any other operation on a watcher. An empty group therefore stays until
+`sweep`, which makes it cheap to remove thousands of watchers at once.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from typing import TYPE_CHECKING
+
+from etcdpy.state.mvcc.interval_tree import OPEN_END, IntervalTree
+
+if TYPE_CHECKING:
+    from etcdpy.state.mvcc.watcher import Watcher
+
+
+class WatcherGroup:
+    """Watchers that receive the same events in the same form, in order of arrival."""
+
+    __slots__ = ("filters", "prev_kv", "watchers")
+
+    def __init__(self, prev_kv: bool, filters: int) -> None:
+        self.prev_kv = prev_kv
+        self.filters = filters
+        self.watchers: dict[Watcher, None] = {}
+
+    def accepts(self, event_type: int) -> bool:
+        """Whether events of this type pass the filters."""
+        return not self.filters >> event_type & 1
+
+
+class WatcherIndex:
+    """Groups of watchers by the keys they watch. `size` is the number of watchers."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[bytes, list[WatcherGroup]] = {}
+        self._by_range: IntervalTree[list[WatcherGroup]] = IntervalTree()
+        self._by_group_key: dict[tuple[bytes, bytes, bool, int], WatcherGroup] = {}
+        self._empty: dict[tuple[bytes, bytes, bool, int], None] = {}
+        self.size = 0
+
+    def groups(self) -> list[WatcherGroup]:
+        """Return all groups, in order of arrival."""
+        return list(self._by_group_key.values())
+
+    def group_of(self, watcher: Watcher) -> WatcherGroup | None:
+        """Return the group to which a watcher belongs or would be added, or None if there is none yet."""
+        return self._by_group_key.get(watcher.group_key)
+
+    def add(self, watcher: Watcher) -> None:
+        """Add a watcher that is not in the index."""
+        group = self._by_group_key.get(watcher.group_key)
+        if group is None:
+            self.sweep(1)  # so that empty groups cannot pile up
+            group = self._by_group_key[watcher.group_key] = WatcherGroup(watcher.prev_kv, watcher.filters)
+            self._add_group(watcher.key, watcher.range_end, group)
+        elif not group.watchers:
+            del self._empty[watcher.group_key]
+        assert watcher not in group.watchers, f"watcher {watcher.watch_id} is in the index already"
+        group.watchers[watcher] = None
+        self.size += 1
+
+    def remove(self, watcher: Watcher) -> None:
+        """Remove a watcher that is in the index."""
+        group = self._by_group_key[watcher.group_key]
+        del group.watchers[watcher]
+        self.size -= 1
+        if not group.watchers:
+            self._empty[watcher.group_key] = None
+
+    def sweep(self, groups_max: int) -> None:
+        """Remove some of the groups that have no watchers."""
+        for _ in range(min(groups_max, len(self._empty))):
+            group_key = self._empty.popitem()[0]
+            self._remove_group(group_key[0], group_key[1], self._by_group_key.pop(group_key))
+
+    def overlapping(self, spans: list[tuple[bytes, bytes]]) -> list[Watcher]:
+        """Return the watchers of any key in `spans`, which are inclusive (first key, last key) pairs."""
+        firsts: list[bytes] = []
+        lasts: list[bytes] = []
+        for first, last in sorted(spans):
+            if lasts and first <= lasts[-1]:
+                lasts[-1] = max(lasts[-1], last)
+            else:
+                firsts.append(first)
+                lasts.append(last)
+        found: list[Watcher] = []
+        for (key, range_end, _, _), group in self._by_group_key.items():
+            place = bisect_left(lasts, key)
+            if place < len(firsts) and (range_end == OPEN_END or firsts[place] < (range_end or key + b"\0")):
+                found += group.watchers
+        return found
+
+    def find(self, key: bytes) -> list[WatcherGroup]:
+        """Return the groups that watch a key."""
+        found = list(self._by_key.get(key, ()))
+        for groups in self._by_range.containing(key):
+            found += groups
+        return found
+
+    def watchers(self) -> list[Watcher]:
+        return [watcher for group in self._by_group_key.values() for watcher in group.watchers]
+
+    def _add_group(self, key: bytes, range_end: bytes, group: WatcherGroup) -> None:
+        if not range_end:
+            self._by_key.setdefault(key, []).append(group)
+            return
+        groups = self._by_range.get(key, range_end)
+        if groups is None:
+            self._by_range.add(key, range_end, [group])
+        else:
+            groups.append(group)
+
+    def _remove_group(self, key: bytes, range_end: bytes, group: WatcherGroup) -> None:
+        groups = self._by_range.get(key, range_end) if range_end else self._by_key[key]
+        assert groups is not None, f"no group on [{key!r}, {range_end!r})"
+        groups.remove(group)
+        if groups:
+            return
+        if range_end:
+            self._by_range.remove(key, range_end)
+        else:
+            del self._by_key[key]

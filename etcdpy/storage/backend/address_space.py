@@ -1,0 +1,41 @@
+"""Choose the size of a database's memory map when the address space is limited (`ulimit -v`).
+
+A map cannot grow while it has readers, so its size limits the file. A defragmentation or a received snapshot
+needs a second map, and the rest of the process needs address space too. The two maps and the process get a
+third each.
+"""
+
+from pathlib import Path
+from typing import Final
+
+from etcdpy.foundation.memory import address_limit_bytes, address_used_bytes
+from etcdpy.storage.backend.errors import BackendError
+
+MIB: Final = 1 << 20
+# Address space reserved for the interpreter, its libraries and its thread stacks.
+PROGRAM_BYTES: Final = 384 * MIB
+# Address space that a new map must leave free, so that threads can still start.
+FREE_BYTES_MIN: Final = 128 * MIB
+GROWTH_BYTES_MIN: Final = 32 * MIB
+
+
+def fit_map(path: Path, map_bytes: int) -> int:
+    """Return the size for a map of this file: `map_bytes`, or less if the address space is limited.
+
+    Raises:
+        BackendError: the file does not fit within the limit.
+    """
+    limit = address_limit_bytes()
+    if limit is None:
+        return map_bytes
+    file_bytes = path.stat().st_size if path.exists() else 0
+    needed = min(file_bytes + GROWTH_BYTES_MIN, map_bytes)
+    available = limit - address_used_bytes() - FREE_BYTES_MIN
+    if available < needed:
+        raise BackendError(
+            f"cannot map {path}: the address space limit is {limit // MIB} MiB, which is at least "
+            f"{(needed - available) // MIB + 1} MiB too low. Raise it (ulimit -v, or LimitAS of systemd)"
+        )
+    # A file that exceeds a third of the limit may still grow, using the space meant for the second map.
+    wanted = max((limit - PROGRAM_BYTES) // 3, needed + file_bytes // 2)
+    return min(map_bytes, min(wanted, available) // MIB * MIB)

@@ -1,0 +1,566 @@
+"""`Backend`, the member's database: ordered buckets of bytes, with writes that are flushed in batches.
+
+The base class `Layers` implements reads and writes. `flush` freezes the open batch. Once that batch is on
+disk, the event loop thread drops it and renews its read transaction in one step, so no read misses a write or
+sees it twice.
+
+Durability comes from the write-ahead log, not from the backend. `set_consistent` records the last Raft entry
+whose effects are in the open batch. A flush writes that index in the same transaction, and after a restart
+the later entries are applied again.
+
+A flush that hits a full disk therefore does not have to stop the member. With `waits_for_room`, its batch
+stays frozen, reads continue, and `retry_flush` writes it later.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+from time import perf_counter
+from typing import Final, Self
+
+import lmdb
+
+from etcdpy.storage.backend.batch import Batch
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
+from etcdpy.storage.backend.committer import (
+    Committer,
+    Done,
+    Job,
+    call_all,
+    ignore,
+    put_rows,
+    write_batch,
+    write_in_parts,
+)
+from etcdpy.storage.backend.defragment import Copy
+from etcdpy.storage.backend.defragmenter import Defragmenter
+from etcdpy.storage.backend.environment import MAP_BYTES, Database
+from etcdpy.storage.backend.errors import (
+    BackendClosed,
+    BackendCorrupt,
+    BackendError,
+    BackendFull,
+    VolumeFull,
+    explained,
+    translate,
+)
+from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
+from etcdpy.storage.backend.layers import Layers
+from etcdpy.storage.backend.long_keys import CHUNK, Row, put_long
+from etcdpy.storage.backend.metrics import BackendMetrics
+from etcdpy.storage.backend.reader import Reader
+from etcdpy.storage.backend.volume import Spare
+
+# A write to a random key in a large store dirties one or two pages; larger batches dirty fewer per write. So
+# the committer pauses after each batch for this multiple of the batch's write time. The pause is capped,
+# because a longer one means more of the log to replay after a crash.
+PAUSE_RATIO: Final = 4
+PAUSE_S_MAX: Final = 0.25
+OPERATIONS_MAX: Final = 100_000
+
+CallSoon = Callable[[Callable[[], None]], object]
+
+
+class Backend(Layers):
+    """The database of one member. Opens and closes the file, and flushes batches to it.
+
+    Attributes:
+        database: the current file. Internal to this package.
+        size_bytes: size of the file. Like the other sizes, it excludes unflushed changes.
+        quota_bytes: the size that counts toward the quota (see `Tally`). Only a defragmentation lowers it.
+        live_bytes: the part of `quota_bytes` that holds data, including uncompacted history.
+        waits_for_room: whether a background flush waits for free space on a full disk instead of failing.
+        lack_of_room: the error of a flush that is waiting for free space, or None.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        batch_interval_s: float,
+        batch_operations_max: int,
+        map_bytes: int,
+        sync: bool,
+        call_soon: CallSoon | None,
+        on_failure: Callable[[BackendError], None],
+        metrics: BackendMetrics | None = None,
+    ) -> None:
+        self.database = Database(path, map_bytes, sync=sync)
+        super().__init__(self.database)
+        self.path = path
+        self.metrics = BackendMetrics() if metrics is None else metrics
+        self.batch_interval_s = batch_interval_s
+        self.batch_operations_max = batch_operations_max
+        self._on_failure = on_failure
+        self.failure: BackendError | None = None
+        """The error that has stopped all writes, or None."""
+        self._closed = False
+        self._flushing = False
+        self._flush_job: Job | None = None
+        self._spare = Spare(path.parent)
+        self._pages_in_use: int | None = None  # counted on demand, once per flush
+        self._waiting: list[Done] = []
+        self.waits_for_room = False
+        self.lack_of_room: VolumeFull | None = None
+        self._postponed: Done | None = None  # callback of the flush that waits for `retry_flush`
+        self._impatient: list[Done] = []  # callbacks passed to `flush_unless_full`
+        self._flushed_at = 0.0
+        self._pause_s = 0.0
+        self._frozen_batches = 0
+        self.flushed_batches = 0
+        """Number of batches flushed so far."""
+        self._observer: Callable[[Database], None] | None = None
+        self._read_sizes()
+        try:
+            self.consistent_index = self._stored_number(CONSISTENT_INDEX)
+            self.consistent_term = self._stored_number(TERM)
+        except (BackendCorrupt, lmdb.Error):
+            self._close_database()
+            raise
+        self._flushed_index = self.consistent_index
+        self._committer = None if call_soon is None else Committer(call_soon)
+        self._defragmenter = Defragmenter(path, map_bytes, self._committer)
+
+    @classmethod
+    def open(
+        cls,
+        path: Path,
+        *,
+        batch_interval_s: float = 0.1,
+        batch_operations_max: int = 10_000,
+        map_bytes: int = MAP_BYTES,
+        sync: bool = True,
+        call_soon: CallSoon | None = None,
+        on_failure: Callable[[BackendError], None] = ignore,
+        metrics: BackendMetrics | None = None,
+    ) -> Self:
+        """Open or create the database file.
+
+        Args:
+            sync: whether each flush is fsynced. A new file fills much faster with False and one call of
+                `sync` at the end, but a crash before that call leaves an unusable database.
+            call_soon: schedules a callback on the event loop thread. Without it there is no committer thread,
+                and `flush` is synchronous.
+            on_failure: called when an error stops all writes.
+        """
+        with explained(path):
+            return cls(
+                path,
+                batch_interval_s=batch_interval_s,
+                batch_operations_max=batch_operations_max,
+                map_bytes=map_bytes,
+                sync=sync,
+                call_soon=call_soon,
+                on_failure=on_failure,
+                metrics=metrics,
+            )
+
+    def close(self) -> None:
+        """Flush pending changes and close the file. The flush is skipped after a failure or on a full disk.
+
+        Raises:
+            BackendError: the flush failed. The file is closed anyway.
+        """
+        if self._closed:
+            return
+        try:
+            if self.failure is None and self.lack_of_room is None:
+                self.flush_sync()
+        finally:
+            self.abandon()
+
+    def abandon(self) -> None:
+        """Close the file without flushing, as after a crash."""
+        if self._closed:
+            return
+        self.retire()
+        self._closed = True
+        if self._committer is not None:
+            self._committer.close()
+        self._defragmenter.close()
+        self._spare.release()
+        self._close_database()
+
+    def retire(self) -> None:
+        """Fail all flushes and defragmentations, because another database is replacing this one.
+
+        Open views stay readable until `abandon`.
+        """
+        if self.failure is None:
+            self.failure = BackendClosed(f"{self.path} was closed or replaced")
+        self._defragmenter.cancel()
+        self.retry_flush()  # writes nothing; only passes the failure to the waiting callback
+
+    def stop_writing(self) -> None:
+        """Prevent further flushes, because the latest changes may be inconsistent after an error."""
+        if self.failure is None:
+            self.failure = BackendError("the member has failed, so its latest changes are not written")
+
+    def explain(self, error: Exception) -> BackendError | None:
+        """Convert an LMDB exception from a read to a `BackendError`. Return None for other exceptions."""
+        return translate(error, self.path) if isinstance(error, lmdb.Error) else None
+
+    def _close_database(self) -> None:
+        self._reader.close()
+        self.database.close()
+
+    # ---- batches
+
+    def set_consistent(self, index: int, term: int) -> None:
+        """Record that the open batch includes the effects of all Raft entries up to `index`."""
+        self.consistent_index = index
+        self.consistent_term = term
+
+    @property
+    def is_flushing(self) -> bool:
+        return self._flushing
+
+    def should_flush(self, now: float) -> bool:
+        """Whether a flush is due: after enough operations, or after the interval if anything has changed.
+
+        If the result is True, the caller must flush now, because this call restarts the interval. A slow disk
+        leads to longer pauses and larger batches.
+        """
+        if self._flushing or self.failure is not None:
+            return False
+        operations = self._open.shelved  # inlines `Batch.operations`
+        for values in self._open_values:
+            operations += len(values)
+        since = now - self._flushed_at
+        if operations >= self.batch_operations_max and since >= self._pause_s:
+            self._flushed_at = now
+            return True
+        if since < max(self.batch_interval_s, self._pause_s) and operations < OPERATIONS_MAX:
+            return False
+        self._flushed_at = now
+        return operations > 0 or self.consistent_index != self._flushed_index
+
+    def flush(self, done: Done = ignore) -> None:
+        """Write all pending changes in the committer thread.
+
+        `done(error)` is called exactly once: with None when everything is on disk, or with an error if the
+        write failed or the backend was closed or replaced. If a flush is in progress, this one starts after
+        it.
+        """
+        if self.failure is not None:
+            done(self.failure)
+        elif self._flushing:
+            self._waiting.append(done)
+        elif self._committer is None:
+            done(self._try_flush())
+        else:
+            self._freeze()
+            self._submit_frozen(done)
+
+    def flush_unless_full(self, done: Done) -> None:
+        """Like `flush`, but if the disk is full, call `done` with that error instead of waiting."""
+        if self._postponed is not None and self.failure is None:
+            done(self.lack_of_room)
+            return
+
+        def flushed(error: BackendError | None) -> None:
+            if done in self._impatient:
+                self._impatient.remove(done)
+                done(error)
+
+        self._impatient.append(done)
+        self.flush(flushed)
+
+    def flush_before_staging(self, done: Done) -> None:
+        """Empty the open batch by flushing it or, on a full disk, by merging it into the frozen batch."""
+
+        def flushed(error: BackendError | None) -> None:
+            if error is not None and error is self.lack_of_room:
+                self._frozen.extend(self._open)
+                self._frozen.seal(self.consistent_index, self.consistent_term)
+                self._open = Batch()
+                self._use_batches()
+                error = None
+            done(error)
+
+        self.flush_unless_full(flushed)
+
+    def retry_flush(self) -> None:
+        """Retry the flush that hit a full disk. Do nothing if an attempt is in progress."""
+        done, self._postponed = self._postponed, None
+        if done is not None:
+            self._submit_frozen(done)
+
+    def stop_waiting(self) -> None:
+        """Fail the backend if a flush is waiting for disk space. Do nothing during a retry."""
+        if self._postponed is not None and self._flush_job is not None:
+            self.fail(self._flush_job.error or BackendError("the database cannot be written"))
+
+    def _submit_frozen(self, done: Done) -> None:
+        assert self._committer is not None, "a backend without a committer writes at once"
+        frozen = self._frozen
+        write = self._writer() if self.failure is None else _skip
+        self._flush_job = self._committer.submit(
+            lambda: write(frozen), lambda error: self._flushed(frozen, done, error)
+        )
+
+    def _try_flush(self) -> BackendError | None:
+        """Flush synchronously. Return the error instead of raising it."""
+        try:
+            self.flush_sync()
+        except BackendError as error:
+            return error
+        return None
+
+    def _writer(self) -> Callable[[Batch], None]:
+        """Return a function that writes a batch to the database, and to the copy during a defragmentation."""
+        database, copy, metrics = self.database, self._defragmenter.copy, self.metrics
+
+        def write(batch: Batch) -> None:
+            began = perf_counter()
+            while True:
+                try:
+                    write_batch(database, batch, metrics)
+                    break
+                except BackendFull:
+                    database.trim()
+                    if not self._make_room(copy):
+                        raise
+            self._pause_s = min(PAUSE_RATIO * (perf_counter() - began), PAUSE_S_MAX)
+            if copy is not None:
+                copy.follow(batch)
+
+        return write
+
+    def _make_room(self, copy: Copy | None) -> bool:
+        """Free space on a full disk by deleting an expendable file. Return False if there is none.
+
+        The unfinished copy of a defragmentation is deleted first, and the spare file on the next call.
+        """
+        if copy is None or not copy.can_be_discarded:
+            return self._spare.release()
+        copy.discard(BackendFull(f"{self.path.parent}: no space for the database beside its copy"))
+        return True
+
+    def flush_sync(self) -> None:
+        """Flush all pending changes synchronously. For shutdown, tools and tests."""
+        if self.failure is not None:
+            raise self.failure
+        if self._committer is not None:
+            self._committer.drain()
+        if self._flushing:
+            # The committer has written the frozen batch, but reports that through the event loop, which may
+            # have stopped. Finish the flush here. If the report still arrives, it only runs the callbacks.
+            assert self._flush_job is not None, "only the committer leaves a flush unfinished"
+            error = self._flush_job.error
+            self._finish_flush(error)
+            if error is not None:
+                raise error
+        self._freeze()
+        try:
+            self._writer()(self._frozen)
+        except BackendError as failure:
+            self._finish_flush(failure)
+            raise
+        self._finish_flush(None)
+
+    def flush_in_parts(self, *, kept: Bucket | None = None) -> None:
+        """Like `flush_sync`, but not atomic, and with memory use that does not depend on the file size.
+
+        Use this only for a temporary database that is discarded after a crash or a BackendError.
+
+        Args:
+            kept: a bucket whose changes are held back for a later flush.
+        """
+        assert self._committer is None, "only the committer thread may write"
+        if self.failure is not None:
+            raise self.failure
+        self._freeze()
+        if kept is not None:
+            self._open.exchange(self._frozen, kept)
+            self._use_batches()
+        self._reader.close()  # lets each transaction reuse the pages that earlier ones freed
+        try:
+            write_in_parts(self.database, self._frozen)
+        except BackendError as failure:
+            self._finish_flush(failure)
+            raise
+        self._finish_flush(None)
+
+    def append(self, bucket: int, rows: list[Row]) -> None:
+        """Write sorted rows directly, bypassing the batch, to fill a new file. Raises BackendError."""
+        assert self._committer is None, "only the committer thread may write"
+        assert not self._open_values[bucket], f"bucket {bucket} has unflushed changes"
+        if not rows:
+            return
+        database = self.database
+        db, short = database.buckets[bucket], rows
+        if any(len(key) > CHUNK for key, _ in rows):
+            short = [row for row in rows if len(row[0]) <= CHUNK]
+        tally = database.tally.copy()
+        if bucket == Bucket.KEY:
+            tally.add_rows(short)
+        try:
+            with database.env.begin(write=True) as txn:
+                if short:
+                    put_rows(txn, db, short)
+                if len(short) < len(rows):
+                    for key, value in rows:
+                        if len(key) > CHUNK:
+                            put_long(txn, bucket, db, database.tails, key, value)
+                tally.store(txn, database.buckets)
+        except lmdb.Error as error:
+            raise translate(error, self.path) from error
+        database.tally = tally
+        self._renew_reader()
+
+    def sync(self) -> None:
+        """Fsync all flushes so far, for a backend that was opened with `sync=False`."""
+        try:
+            self.database.env.sync(True)
+        except lmdb.Error as error:
+            raise translate(error, self.path) from error
+
+    def _freeze(self) -> None:
+        """Freeze the open batch for writing, and start a new open batch."""
+        assert not self._flushing, "one batch is written at a time"
+        self._frozen = self._open
+        self._open = Batch()
+        self._use_batches()
+        self._frozen.seal(self.consistent_index, self.consistent_term)
+        self._flushing = True
+        self._frozen_batches += 1
+
+    def _flushed(self, batch: Batch, done: Done, error: BackendError | None) -> None:
+        """Handle the committer's result: finish the flush, call `done`, and start any queued flush."""
+        error = self.failure or error
+        if batch is self._frozen and self._flushing:
+            if self.waits_for_room and self.failure is None and isinstance(error, VolumeFull):
+                self._postpone(done)
+                return
+            self._finish_flush(error)
+        done(error)
+        if self._waiting and not self._flushing:
+            waiting, self._waiting = self._waiting, []
+            self.flush(lambda failure: call_all(waiting, failure))
+
+    def _postpone(self, done: Done) -> None:
+        """Suspend a flush that hit a full disk until `retry_flush` is called."""
+        self._postponed = done
+        self.lack_of_room = VolumeFull(
+            f"{self.path.parent}: no space for the database. Its latest changes are safe in the log, "
+            "and are written when some space is freed"
+        )
+        impatient, self._impatient = self._impatient, []
+        call_all(impatient, self.lack_of_room)
+
+    def _finish_flush(self, error: BackendError | None) -> None:
+        """Drop the flushed batch and renew the reader. On an error, fail the backend instead."""
+        self._flushing = False
+        self.lack_of_room = None
+        if error is not None:
+            self.fail(error)
+            return
+        self._flushed_index = self._frozen.consistent_index or self._flushed_index
+        self.flushed_batches = self._frozen_batches
+        if self._committer is not None and self._frozen.operations > OPERATIONS_MAX:
+            self._committer.submit(self._frozen.discard, ignore)
+        self._frozen = Batch()
+        self._use_batches()
+        self._renew_reader()
+
+    def fail(self, error: BackendError) -> None:
+        """Mark the backend as failed, which stops all further writes."""
+        if self.failure is None:
+            self.failure = error
+            self._on_failure(error)
+
+    # ---- defragmentation
+
+    def defragment(self, done: Done) -> None:
+        """Copy all rows in order into a new, densely packed file, and switch to that file.
+
+        Reads and writes continue meanwhile (see `Copy`). `done(error)` is called on the event loop thread.
+        Open views keep the old file open until they are closed.
+        """
+        self._defragmenter.add(self, done)
+
+    @property
+    def is_defragmenting(self) -> bool:
+        """Whether a defragmentation is using extra disk space, for its copy or for the old file."""
+        return self._defragmenter.is_busy
+
+    def keep_free(self, size_bytes: int) -> None:
+        """Make a defragmentation fail if it would leave less than `size_bytes` free on the volume."""
+        self._defragmenter.keep_free(size_bytes)
+
+    def switch_to(self, database: Database) -> None:
+        """Switch to the defragmented copy, which has all rows of the old file and any flush in progress."""
+        old, self.database = self.database, database
+        self._renew_reader()
+        if self._committer is None:
+            old.retire()
+        else:  # the committer may still be writing to the old file, and unmapping a large file is slow
+            self._committer.submit(old.retire, ignore)
+
+    # ---- size and views
+
+    @property
+    def size_in_use_bytes(self) -> int:
+        """Total size of the pages that contain data, excluding free pages."""
+        if self._pages_in_use is None:
+            self._pages_in_use = self._reader.pages_in_use()
+        return self._pages_in_use * self.database.page_bytes
+
+    @property
+    def defragmented_bytes(self) -> int:
+        """Estimated size of the file after a defragmentation."""
+        return estimate_defragmented(self._reader, self.database.tally, self.size_in_use_bytes)
+
+    @property
+    def growth_bytes(self) -> int:
+        """Estimate of what the unflushed changes will add to the file."""
+        free_bytes = self.size_bytes - self.size_in_use_bytes
+        return estimate_growth(
+            self.database, self._reader, [self._frozen, self._open], self.size_bytes, free_bytes
+        )
+
+    def keep_spare(self) -> None:
+        """Reserve a little disk space that a flush can use if another program fills the volume."""
+        self._spare.take()
+
+    @property
+    def open_readers(self) -> int:
+        """Number of open read transactions."""
+        return self.database.open_readers
+
+    def view(self) -> Reader:
+        """Open a consistent view of the flushed data.
+
+        Flush first if the view must include the latest writes. Close the view after use.
+        """
+        return self.database.view()
+
+    def observe_file(self, observer: Callable[[Database], None]) -> None:
+        """Call `observer` with the current file: now, and after each flush and defragmentation."""
+        self._observer = observer
+        observer(self.database)
+
+    def _renew_reader(self) -> None:
+        """Start a new read transaction on the latest state of the file, and update the sizes."""
+        self._reader.close()
+        self._read_from(self.database)
+        self._read_sizes()
+        if self._observer is not None:
+            self._observer(self.database)
+
+    def _read_sizes(self) -> None:
+        self._pages_in_use = None
+        self.size_bytes = self.database.size_bytes
+        tally = self.database.tally
+        self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
+
+    def _stored_number(self, key: bytes) -> int:
+        """Return a number in the META bucket, or 0 if it is missing."""
+        value = self._reader.get(Bucket.META, key)
+        if value is not None and len(value) != 8:
+            raise BackendCorrupt(f"meta/{key.decode()} has {len(value)} bytes instead of 8")
+        return 0 if value is None else int.from_bytes(value, "big")
+
+
+def _skip(_batch: Batch) -> None:
+    """Write nothing, because the backend has failed."""

@@ -1,0 +1,240 @@
+"""Write batches to LMDB in a committer thread.
+
+Each batch is one fsynced write transaction that includes the consistent index, so a crash never leaves a
+partial batch. Keys are written in order, so that adjacent keys share the pages that LMDB copies on write. New
+revisions are appended at the end of the KEY bucket, which fills its pages completely.
+
+An LMDB write transaction belongs to one thread. py-lmdb releases the interpreter lock during every call into
+LMDB, so page copies and the fsync run in parallel with the event loop.
+"""
+
+from collections.abc import Callable, Iterable
+from itertools import islice
+from queue import SimpleQueue
+from threading import Event, Thread
+from time import perf_counter, sleep
+from typing import TYPE_CHECKING, Any, Final
+
+import lmdb
+
+from etcdpy.storage.backend.buckets import Bucket
+from etcdpy.storage.backend.errors import BackendError, damaged, translate
+from etcdpy.storage.backend.long_keys import CHUNK, delete_long, put_long
+from etcdpy.storage.backend.tally import Tally, record_bytes
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.batch import Batch
+    from etcdpy.storage.backend.environment import Database
+    from etcdpy.storage.backend.metrics import BackendMetrics
+
+SORT_RUN_KEYS: Final = 1000
+# Compiled code releases the interpreter lock only while calling LMDB, so a large batch is sorted and written
+# in parts of this many keys. Each part takes a few milliseconds.
+PART_KEYS: Final = 16_384
+# The writer sleeps this long after each part of a large entry. A single-key LMDB call is too short for the
+# event loop to wake up and take the interpreter lock.
+HANDOVER_S: Final = 0.000_05
+# Keys per transaction in `write_in_parts`. If each key dirties a different page, LMDB needs 4 MiB of memory.
+TRANSACTION_KEYS: Final = 1024
+
+
+def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics") -> None:
+    """Write a batch completely or not at all, in one synced transaction."""
+    started = perf_counter()
+    if not database.path.exists():
+        # Writes to a deleted file would be lost on restart, and by then the WAL entries needed to redo them
+        # may have been purged.
+        raise damaged(database.path, "it was removed while the member was running")
+    tally = database.tally.copy()
+    try:
+        with database.env.begin(write=True) as txn:
+            for bucket in Bucket:
+                for values in batch.overlays[bucket].parts():
+                    keys = iter(values)
+                    while part := sort_keys(islice(keys, PART_KEYS)):
+                        _write_changes(txn, database, bucket, values, part, tally)
+                        if batch.shelved:
+                            sleep(HANDOVER_S)
+            tally.store(txn, database.buckets)
+            written = perf_counter()
+    except lmdb.Error as error:
+        raise database.explain(error) from error
+    database.tally = tally
+    ended = perf_counter()
+    metrics.writes_s.observe(ended - written)
+    metrics.commits_s.observe(ended - started)
+
+
+def write_in_parts(database: "Database", batch: "Batch") -> None:
+    """Write a batch in many small transactions. An error or a crash leaves it partially written.
+
+    LMDB keeps every dirty page in memory until its transaction ends, and in a large database nearly every key
+    of a batch is on a different page. The keys are still written in order, so each page is copied about once.
+    """
+    for bucket in Bucket:
+        for values in batch.overlays[bucket].parts():
+            keys = sorted(values)
+            for start in range(0, len(keys), TRANSACTION_KEYS):
+                _write_part(database, bucket, values, keys[start : start + TRANSACTION_KEYS])
+
+
+def _write_part(
+    database: "Database", bucket: Bucket, values: dict[bytes, bytes | None], keys: list[bytes]
+) -> None:
+    tally = database.tally.copy()
+    try:
+        with database.env.begin(write=True) as txn:
+            _write_changes(txn, database, bucket, values, keys, tally)
+            tally.store(txn, database.buckets)
+    except lmdb.Error as error:
+        raise translate(error, database.path) from error
+    database.tally = tally
+
+
+def _write_changes(
+    txn: Any,
+    database: "Database",
+    bucket: Bucket,
+    values: dict[bytes, bytes | None],
+    keys: list[bytes],
+    tally: Tally,
+) -> None:
+    """Write the changes to the given sorted keys. Changes to the KEY bucket also update the tally."""
+    if bucket is Bucket.KEY:
+        _write_records(txn, database, values, keys, tally)
+    else:
+        _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, keys)
+
+
+def _write_records(
+    txn: Any, database: "Database", values: dict[bytes, bytes | None], keys: list[bytes], tally: Tally
+) -> None:
+    """Write changes to the KEY bucket and update the tally. Existing records are never overwritten."""
+    db, removed_bytes = database.buckets[Bucket.KEY], 0
+    rows: list[tuple[bytes, bytes]] = []
+    for key in keys:
+        value = values[key]
+        if len(key) > CHUNK:
+            _write_keys(txn, Bucket.KEY, db, database.tails, values, [key])
+        elif value is not None:
+            rows.append((key, value))
+        elif (removed := txn.pop(key, db)) is not None:
+            removed_bytes += record_bytes(len(key) + len(removed))
+    tally.remove(removed_bytes)
+    if rows:
+        put_rows(txn, db, rows)
+        tally.add_rows(rows)
+
+
+def _write_keys(
+    txn: lmdb.Transaction,
+    bucket: Bucket,
+    db: Any,
+    tails: Any,
+    values: dict[bytes, bytes | None],
+    keys: list[bytes],
+) -> None:
+    rows: list[tuple[bytes, bytes]] = []
+    for key in keys:
+        value = values[key]
+        if len(key) > CHUNK:
+            if value is None:
+                delete_long(txn, bucket, db, tails, key)
+            else:
+                put_long(txn, bucket, db, tails, key, value)
+        elif value is None:
+            txn.delete(key, db=db)
+        else:
+            rows.append((key, value))
+    if rows:
+        put_rows(txn, db, rows)
+
+
+def put_rows(txn: lmdb.Transaction, db: Any, rows: list[tuple[bytes, bytes]]) -> None:
+    """Write sorted rows. If they all sort after the existing rows, append them, which packs pages fully."""
+    with txn.cursor(db) as cursor:
+        ascending = not cursor.last() or rows[0][0] > bytes(cursor.key())
+        consumed, added = cursor.putmulti(rows, append=ascending)
+        assert consumed == len(rows), f"wrote {consumed} ({added} new) of {len(rows)} rows"
+
+
+def sort_keys(keys: Iterable[bytes]) -> list[bytes]:
+    """Sort keys without holding the interpreter lock for long.
+
+    Sorting ten thousand random keys in one call blocks all threads for ten milliseconds. This function sorts
+    runs of a thousand keys first, so that the final sort only has to merge them.
+    """
+    iterator = iter(keys)
+    runs: list[bytes] = []
+    while run := list(islice(iterator, SORT_RUN_KEYS)):
+        run.sort()
+        runs += run
+    runs.sort()
+    return runs
+
+
+Done = Callable[[BackendError | None], None]
+
+
+def ignore(_error: BackendError | None) -> None:
+    """Ignore the result of a flush. This is safe because the next flush fails with the same error."""
+
+
+def call_all(callbacks: list[Done], error: BackendError | None) -> None:
+    """Call all callbacks with the same result."""
+    for done in callbacks:
+        done(error)
+
+
+class Job:
+    """A task for the committer thread, with its completion callback and its error, if any."""
+
+    __slots__ = ("done", "error", "run")
+
+    def __init__(self, run: Callable[[], None], done: Done) -> None:
+        self.run = run
+        self.done = done
+        self.error: BackendError | None = None
+
+
+class Committer:
+    """A thread that runs jobs in order and reports each result through `call_soon`."""
+
+    def __init__(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
+        self._call_soon = call_soon
+        self._jobs: SimpleQueue[Job | Event | None] = SimpleQueue()
+        self._worker = Thread(target=self._run, name="backend-committer", daemon=True)
+        self._worker.start()
+
+    def submit(self, run: Callable[[], None], done: Done) -> Job:
+        """Queue a job. When it has run, call `done` with its error or None on the event loop thread."""
+        job = Job(run, done)
+        self._jobs.put(job)
+        return job
+
+    def drain(self) -> None:
+        """Wait until all submitted jobs have run."""
+        idle = Event()
+        self._jobs.put(idle)
+        idle.wait()
+
+    def close(self) -> None:
+        """Finish all submitted jobs and stop the thread."""
+        self._jobs.put(None)
+        self._worker.join()
+
+    def _run(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            if isinstance(job, Event):
+                job.set()
+                continue
+            try:
+                job.run()
+            except BackendError as error:
+                job.error = error
+            except Exception as fault:  # noqa: BLE001  # the thread must continue, to report the error and to be closed
+                job.error = BackendError(f"cannot write the database: {fault!r}")
+            self._report(job)
+
+    def _report(self, job: Job) -> None:
+        self._call_soon(lambda: job.done(job.error))

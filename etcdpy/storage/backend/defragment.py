@@ -1,0 +1,256 @@
+"""Online defragmentation: copy all rows in order into a new file while reads and writes continue.
+
+LMDB reuses only pages that are completely free, and its own compacting copy omits only such pages. If nine
+out of ten keys were deleted evenly across a store, that copy would hardly be smaller. Appending the rows in
+order fills every page.
+
+The copy is made in steps of a few megabytes, each reading the latest state of the database. Between steps the
+committer writes batches as usual, and also writes to the copy those rows that lie before its current
+position. Later rows are picked up by later steps, so the copy is complete after the last step.
+
+Each step is fsynced, so that the final fsync does not have to write the whole file. A rename then replaces
+the old file. A crash leaves either the old file or the new one, and both contain all flushed data.
+
+The database and the log take priority for disk space: free space is checked before each step, and a flush
+that hits a full disk deletes the copy and retries.
+"""
+
+from pathlib import Path
+from threading import Lock
+from typing import TYPE_CHECKING, Any, Final
+
+import lmdb
+
+from etcdpy.foundation.fsync import sync_path
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.storage.backend.buckets import Bucket
+from etcdpy.storage.backend.committer import put_rows, sort_keys
+from etcdpy.storage.backend.environment import Database, remove_file, replace_file
+from etcdpy.storage.backend.errors import BackendError, BackendFull, translate
+from etcdpy.storage.backend.file_size import row_bytes
+from etcdpy.storage.backend.long_keys import CHUNK, rows_of
+from etcdpy.storage.backend.shelves import Changes
+from etcdpy.storage.backend.volume import volume_of
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.batch import Batch
+    from etcdpy.storage.backend.long_keys import Row
+
+# Maximum size of one copy step. A step delays a flush by roughly ten milliseconds.
+STEP_BYTES: Final = 4 << 20
+STEP_ROWS: Final = 16_384
+
+# The size of the copy is only an estimate, so copying starts if free space covers this fraction of it.
+ESTIMATE_SHARE: Final = 0.7
+
+# Appending this byte to a key gives the next possible key.
+_AFTER: Final = b"\x00"
+
+
+class Copy:
+    """Copy of a database in a new file. All methods but `cancel` and `close` run in the committer thread.
+
+    Args:
+        expected_bytes: estimated size of the complete copy.
+        keep_free_bytes: the space that must stay free on the volume. It may be changed at any time.
+    """
+
+    def __init__(
+        self,
+        source: Database,
+        target: Path,
+        path: Path,
+        map_bytes: int,
+        expected_bytes: int,
+        keep_free_bytes: int,
+    ) -> None:
+        self.keep_free_bytes = keep_free_bytes
+        self._expected_bytes = expected_bytes
+        self._source = source
+        self._target = target
+        self._path = path
+        self._map_bytes = map_bytes
+        self._copy: Database | None = None
+        # Copy position: all tables before `_table` are copied, and `_table` itself up to the key `_last`.
+        self._table = 0
+        self._last = b""
+        self._failure: BackendError | None = None
+        self._target_lock = Lock()
+        self._is_cancelled = False
+        self.is_placed = False
+
+    @property
+    def database(self) -> Database:
+        """The new database that the rows are copied into."""
+        assert self._copy is not None, "no step has run"
+        return self._copy
+
+    @property
+    def can_be_discarded(self) -> bool:
+        """Whether `discard` would free any space."""
+        return self._copy is not None and self._failure is None and not self.is_placed
+
+    def step(self) -> None:
+        """Copy the next rows. If none are left, replace the source file with the copy.
+
+        Raises:
+            BackendError: the defragmentation failed. The source is unchanged unless `is_placed` is set.
+        """
+        if self._failure is not None:
+            raise self._failure
+        if self._is_cancelled:
+            raise BackendError("the defragmentation was cancelled")
+        try:
+            if self._copy is None:
+                remove_file(self._path)
+                self._check_room(int(ESTIMATE_SHARE * self._expected_bytes))
+                self._copy = Database(self._path, self._map_bytes)
+            if not self._copy_rows():
+                self._store_tally()
+                self._replace_source()
+        except lmdb.Error as error:
+            raise self.discard(translate(error, self._target)) from error
+        except OSError as error:
+            raise self.discard(BackendError(f"cannot write {self._path}: {error}")) from error
+        except BackendError as error:
+            self.discard(error)
+            raise
+
+    def discard(self, reason: BackendError) -> BackendError:
+        """Delete the copy, unless it has replaced the source. The next step raises `reason`."""
+        if not self.is_placed:
+            self._failure = self._failure or reason
+            self.close()
+        return reason
+
+    def follow(self, batch: "Batch") -> None:
+        """Mirror a just-flushed batch into the copy, for the keys that the copy has already passed.
+
+        Raises:
+            BackendError: the copy cannot be written and has already replaced the source.
+        """
+        if self._failure is not None or self._copy is None:
+            return
+        try:
+            with self._source.env.begin() as source_txn, self._copy.env.begin(write=True) as txn:
+                for bucket in Bucket:
+                    for part in batch.overlays[bucket].parts():
+                        for table, values in enumerate(self._changes(bucket, part, source_txn)):
+                            if values:
+                                _write_rows(txn, self._copy.tables[table], values)
+            if self.is_placed:
+                self._store_tally()
+        except lmdb.Error as error:
+            failure = self.discard(translate(error, self._target))
+            if self.is_placed:
+                raise failure from error
+
+    def cancel(self) -> None:
+        """Prevent the copy from replacing the source. Called on the event loop thread."""
+        with self._target_lock:
+            self._is_cancelled = True
+
+    def close(self) -> None:
+        """Close the copy, and remove it if it has not replaced the source. No step may be running."""
+        if self._copy is not None:
+            self._copy.close()
+        if not self.is_placed:
+            remove_file(self._path)
+
+    def _check_room(self, needed_bytes: int) -> None:
+        """Raise BackendFull if adding `needed_bytes` to the copy would leave less than `keep_free_bytes`.
+
+        The error reports the space needed for the whole copy, because the partial copy is then deleted.
+        """
+        volume = volume_of(self._path.parent)
+        if volume is not None and volume.available_bytes < needed_bytes + self.keep_free_bytes:
+            written_bytes = 0 if self._copy is None else self._copy.size_bytes
+            total_bytes = max(self._expected_bytes, written_bytes + needed_bytes) + self.keep_free_bytes
+            free_bytes = volume.available_bytes + written_bytes
+            raise BackendFull(
+                f"{self._path.parent}: no space for the database's copy: a defragmentation needs about "
+                f"{human_bytes(total_bytes)}, and {human_bytes(free_bytes)} are free"
+            )
+
+    def _copy_rows(self) -> bool:
+        """Copy the rows of one step. Return False if there were none."""
+        source, copy = self._source.tables, self.database
+        with self._source.env.begin() as source_txn:
+            rows: list[Row] = []
+            while not rows and self._table < len(source):
+                rows = _rows_after(source_txn, source[self._table], self._last)
+                if not rows:
+                    self._table, self._last = self._table + 1, b""
+        if not rows:
+            return False
+        self._check_room(sum([row_bytes(len(key) + len(value), copy.page_bytes) for key, value in rows]))
+        with copy.env.begin(write=True) as txn:
+            put_rows(txn, copy.tables[self._table], rows)
+        self._last = rows[-1][0]
+        return True
+
+    def _store_tally(self) -> None:
+        """Store the source's tally in the finished copy, with the peak size reset to the live size."""
+        copy, tally = self.database, self._source.tally.copy()
+        tally.peak_bytes = 0
+        with copy.env.begin(write=True) as txn:
+            tally.store(txn, copy.buckets)
+        copy.tally = tally
+
+    def _replace_source(self) -> None:
+        with self._target_lock:
+            if self._is_cancelled:
+                raise BackendError("the defragmentation was cancelled")
+            try:
+                replace_file(self._path, self._target)
+                self.is_placed = True
+                self.database.path = self._target
+                sync_path(self._target.parent)
+            except OSError as error:
+                raise BackendError(f"cannot replace {self._target} by its copy: {error}") from error
+
+    def _changes(self, bucket: Bucket, part: Changes, source_txn: Any) -> list[Changes]:
+        """Return a bucket's changes grouped by LMDB table, limited to the keys that are already copied."""
+        tables = self._source.tables
+        changes: list[Changes] = [{} for _ in tables]
+        for key, value in part.items():
+            if len(key) <= CHUNK:
+                if self._is_copied(bucket, key):
+                    changes[bucket][key] = value
+                continue
+            for in_tails, row in rows_of(bucket, key):
+                table = len(tables) - 1 if in_tails else bucket.value
+                if self._is_copied(table, row):
+                    changes[table][row] = source_txn.get(row, None, tables[table])
+        return changes
+
+    def _is_copied(self, table: int, key: bytes) -> bool:
+        """Whether the copy has already reached this key."""
+        return table < self._table or (table == self._table and key <= self._last)
+
+
+def _rows_after(txn: Any, db: Any, key: bytes) -> "list[Row]":
+    """Return the rows after `key`, up to the size limits of one step."""
+    rows: list[Row] = []
+    with txn.cursor(db) as cursor:
+        if not (cursor.set_range(key + _AFTER) if key else cursor.first()):
+            return rows
+        size = 0
+        for key, value in cursor.iternext():
+            rows.append((key, value))
+            size += len(value)
+            if size >= STEP_BYTES or len(rows) >= STEP_ROWS:
+                break
+    return rows
+
+
+def _write_rows(txn: lmdb.Transaction, db: Any, values: dict[bytes, bytes | None]) -> None:
+    rows: list[Row] = []
+    for key in sort_keys(values):
+        value = values[key]
+        if value is None:
+            txn.delete(key, db=db)
+        else:
+            rows.append((key, value))
+    if rows:
+        put_rows(txn, db, rows)

@@ -1,0 +1,127 @@
+"""Run a backend's defragmentations one at a time. `defragment.Copy` does the copying."""
+
+from pathlib import Path
+from time import perf_counter
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.storage.backend.committer import Committer, Done
+from etcdpy.storage.backend.defragment import Copy
+from etcdpy.storage.backend.environment import remove_file
+from etcdpy.storage.backend.errors import BackendError
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.backend import Backend
+
+# Minimum free space that a defragmentation leaves on the volume.
+KEEP_FREE_BYTES_MIN: Final = 1 << 18
+
+# Suffix of the file that a defragmentation is writing.
+COPY_SUFFIX: Final = ".tmp"
+
+
+class Defragmenter:
+    """Submits the copy steps to the committer thread, then switches the backend to the finished copy.
+
+    It holds no reference to the backend, so that a replaced backend is freed without a garbage collection.
+
+    Attributes:
+        copy: the copy in progress.
+    """
+
+    def __init__(self, path: Path, map_bytes: int, committer: Committer | None) -> None:
+        self.copy: Copy | None = None
+        self._copy_path = path.with_name(path.name + COPY_SUFFIX)
+        self._map_bytes = map_bytes
+        self._committer = committer
+        self._callbacks: list[Done] = []  # the first callback belongs to the copy in progress
+        self._started_at = 0.0
+        self._old_files = 0
+        self._keep_free_bytes = KEEP_FREE_BYTES_MIN
+        self._is_closed = False
+        remove_file(self._copy_path)  # a crash may have left an unfinished copy
+
+    @property
+    def is_busy(self) -> bool:
+        return self.copy is not None or self._old_files > 0
+
+    def add(self, backend: "Backend", done: Done) -> None:
+        """Start a defragmentation, or queue it if one is in progress."""
+        if backend.failure is not None:
+            done(backend.failure)
+            return
+        self._callbacks.append(done)
+        if self.copy is None:
+            self._begin_copy(backend)
+
+    def keep_free(self, size_bytes: int) -> None:
+        self._keep_free_bytes = max(size_bytes, KEEP_FREE_BYTES_MIN)
+        if self.copy is not None:
+            self.copy.keep_free_bytes = self._keep_free_bytes
+
+    def cancel(self) -> None:
+        """Prevent the copy from replacing the file, and wait for its current step."""
+        if self.copy is not None:
+            self.copy.cancel()
+            if self._committer is not None:
+                self._committer.drain()
+
+    def close(self) -> None:
+        """Remove the unfinished copy. The committer thread must have exited."""
+        self._is_closed = True
+        if self.copy is not None:
+            self.copy.close()
+
+    def _begin_copy(self, backend: "Backend") -> None:
+        self._started_at = perf_counter()
+        backend.metrics.defragmenting = 1
+        self.copy = copy = Copy(
+            backend.database,
+            backend.path,
+            self._copy_path,
+            self._map_bytes,
+            backend.defragmented_bytes,
+            self._keep_free_bytes,
+        )
+        if self._committer is not None:
+            self._continue(backend, None)
+            return
+        try:
+            while not copy.is_placed:
+                copy.step()
+        except BackendError as failure:
+            self._continue(backend, failure)
+        else:
+            self._continue(backend, None)
+
+    def _continue(self, backend: "Backend", error: BackendError | None) -> None:
+        """Start the next step of the copy, or finish the defragmentation."""
+        copy = self.copy
+        assert copy is not None, "no copy is in progress"
+        error = backend.failure or error
+        if error is None and not copy.is_placed:
+            assert self._committer is not None, "a copy without a committer is complete at once"
+            self._committer.submit(copy.step, lambda failure: self._continue(backend, failure))
+            return
+        if error is None:
+            backend.switch_to(copy.database)
+        elif not self._is_closed:
+            copy.close()
+            if copy.is_placed:
+                backend.fail(error)
+        self.copy = None
+        backend.metrics.defragmenting = 0
+        backend.metrics.defragments_s.observe(perf_counter() - self._started_at)
+        done = self._callbacks.pop(0)
+        waiting, self._callbacks = self._callbacks, []
+        if error is None and self._committer is not None:
+            # Call `done` only after the old file is closed, because the caller expects its space to be free.
+            self._old_files += 1
+            self._committer.submit(lambda: None, lambda _: self._old_file_closed(done))
+        else:
+            done(error)
+        for other in waiting:
+            self.add(backend, other)
+
+    def _old_file_closed(self, done: Done) -> None:
+        self._old_files -= 1
+        done(None)

@@ -1,0 +1,268 @@
+"""Create, lock, open and replace the database file, which is an LMDB environment.
+
+LMDB keeps its reader table in a separate file next to it. The memory map reserves address space so that the
+database can grow. After a defragmentation the old file is unlinked, but stays open until its views are
+closed.
+"""
+
+import fcntl
+import mmap
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from threading import Lock
+from typing import Any, Final
+
+import lmdb
+
+from etcdpy.foundation.fsync import NO_ROOM, sync_path
+from etcdpy.storage.backend.address_space import fit_map
+from etcdpy.storage.backend.buckets import NAMES, TAILS_NAME, Bucket
+from etcdpy.storage.backend.errors import (
+    BackendCorrupt,
+    BackendError,
+    BackendFull,
+    BackendLocked,
+    is_out_of_address_space,
+    translate,
+)
+from etcdpy.storage.backend.file_check import check_file
+from etcdpy.storage.backend.reader import Reader
+from etcdpy.storage.backend.tally import Tally
+
+# Address space to reserve, which uses no disk or memory. It is halved until the operating system accepts it.
+MAP_BYTES: Final = 1 << 40
+MAP_BYTES_MIN: Final = 1 << 28
+
+# Reader slots: one for each running Snapshot or Hash RPC, one for the event loop, and the rest for tools.
+READERS_MAX: Final = 126
+
+# py-lmdb 3 has two engines with different file formats. Always use LMDB 0.9, regardless of the default.
+ENGINE: Final = 0
+
+# Suffix of the file that holds LMDB's reader table.
+READERS_SUFFIX: Final = "-lock"
+
+# Suffix of a database file that is still being created.
+NEW_SUFFIX: Final = ".new"
+
+
+class Database:
+    """An open LMDB file and its views. `Backend` uses one at a time.
+
+    Raises:
+        BackendLocked: another process has opened the file.
+        BackendError: the file cannot be opened, or is not a database of etcdpy.
+    """
+
+    def __init__(self, path: Path, map_bytes: int, *, sync: bool = True) -> None:
+        if not path.exists() or not path.stat().st_size:
+            create_file(path, sync=sync)
+        self.path = path
+        self.descriptor = lock_file(path)
+        self.before_close: Callable[[], None] | None = None
+        self._views = 0
+        self._is_retired = False
+        self._views_lock = Lock()  # views may be closed by the threads that read them
+        try:
+            check_file(path)
+            self.env = open_environment(path, map_bytes, sync=sync)
+        except lmdb.Error as error:
+            os.close(self.descriptor)
+            raise translate(error, path) from error
+        except BackendError:
+            os.close(self.descriptor)
+            raise
+        self._is_open = True
+        try:
+            self.page_bytes = int(self.env.stat()["psize"])
+            self.buckets: list[Any] = [self.env.open_db(NAMES[bucket]) for bucket in Bucket]
+            self.tails: Any = self.env.open_db(TAILS_NAME)
+            self.tally = Tally()
+            with self.env.begin(buffers=True) as txn:
+                self.tally.load(txn, self.buckets)
+        except lmdb.Error as error:
+            self.close()
+            raise translate(error, path) from error
+
+    def explain(self, error: lmdb.Error) -> BackendError:
+        """Convert an LMDB write error to a `BackendError` that includes advice for the operator."""
+        translated = translate(error, self.path)
+        if isinstance(translated, BackendCorrupt):
+            return translated
+        remedy = "Free some space" if isinstance(translated, BackendFull) else "Check the disk"
+        if is_out_of_address_space(error):
+            remedy = "Raise that limit"
+        return type(translated)(
+            f"{translated}. Acknowledged writes are safe in the log. {remedy}, then restart this member."
+        )
+
+    @property
+    def tables(self) -> list[Any]:
+        """All LMDB databases: the buckets in order, then `tails`, which holds the tails of long keys."""
+        return [*self.buckets, self.tails]
+
+    @property
+    def size_bytes(self) -> int:
+        """Size of the file."""
+        return (int(self.env.info()["last_pgno"]) + 1) * self.page_bytes
+
+    def trim(self) -> None:
+        """Truncate the pages that a failed transaction left after the end of the database."""
+        # Best effort: LMDB refuses new transactions if it cannot tell which meta page reached the disk.
+        with suppress(lmdb.Error, OSError):
+            txn = self.env.begin(write=True)
+            try:
+                if os.fstat(self.descriptor).st_size > self.size_bytes:
+                    os.ftruncate(self.descriptor, self.size_bytes)
+            finally:
+                txn.abort()
+
+    def reader(self) -> Reader:
+        """Return a consistent view that must not be used after `close`."""
+        return Reader(self.env, self.buckets, self.tails)
+
+    def view(self) -> Reader:
+        """Return a consistent view for a long read.
+
+        A retired database stays open until the view is closed.
+        """
+        with self._views_lock:
+            self._views += 1
+        return Reader(self.env, self.buckets, self.tails, self._view_closed)
+
+    @property
+    def open_readers(self) -> int:
+        """Number of open read transactions: the backend's own, plus one per view."""
+        return 1 + self._views
+
+    def retire(self) -> None:
+        """Close this file once its last view is closed, because the backend has switched to another."""
+        with self._views_lock:
+            self._is_retired = True
+            unused = self._views == 0
+        if unused:
+            self.close()
+
+    def close(self) -> None:
+        """Close the file now. Open views become unusable."""
+        with self._views_lock:
+            was_open, self._is_open = self._is_open, False
+        if was_open:
+            if self.before_close is not None:
+                self.before_close()
+            self.env.close()
+            os.close(self.descriptor)
+
+    def while_open(self, action: Callable[[], None]) -> None:
+        """Run `action` if the file is open, and keep other threads from closing it meanwhile."""
+        with self._views_lock:
+            if self._is_open:
+                action()
+
+    def _view_closed(self) -> None:
+        with self._views_lock:
+            self._views -= 1
+            unused = self._is_retired and self._views == 0
+        if unused:
+            self.close()
+
+
+def create_file(path: Path, *, sync: bool) -> None:
+    """Create an empty database atomically, by writing it under a temporary name and renaming it.
+
+    Otherwise a crash during LMDB's first write would leave a file that can never be opened.
+    """
+    staging = path.with_name(path.name + NEW_SUFFIX)
+    remove_file(staging)
+    try:
+        open_environment(staging, MAP_BYTES_MIN, sync=False).close()
+    except lmdb.Error as error:
+        raise translate(error, path) from error
+    if sync:
+        sync_path(staging)
+    staging.rename(path)
+    readers_of(staging).unlink()
+    if sync:
+        sync_path(path.parent)
+
+
+def replace_file(source: Path, target: Path) -> None:
+    """Rename the open database `source` over `target`.
+
+    Processes that have `target` open keep using the old file.
+    """
+    readers_of(source).rename(readers_of(target))
+    source.rename(target)
+
+
+def remove_file(path: Path) -> None:
+    """Remove a database that is not open."""
+    path.unlink(missing_ok=True)
+    readers_of(path).unlink(missing_ok=True)
+
+
+def readers_of(path: Path) -> Path:
+    """Return the path of a database's LMDB reader table, which holds no persistent data."""
+    return path.with_name(path.name + READERS_SUFFIX)
+
+
+def lock_file(path: Path) -> int:
+    """Lock the file exclusively, because LMDB itself would allow two members to write to it."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        os.close(descriptor)
+        raise BackendLocked(f"{path} is in use by another process") from error
+    return descriptor
+
+
+def engine_options(path: Path) -> dict[str, Any]:
+    """Return the arguments of `lmdb.open` that select our file format."""
+    engine: dict[str, Any] = {"lib_version": ENGINE}
+    if not hasattr(lmdb.Environment, "lib_version"):
+        engine = {}
+        if lmdb.version()[0] != ENGINE:
+            raise BackendError(
+                f"cannot open {path}: py-lmdb was built with LMDB 1, but etcdpy needs LMDB 0.9"
+            )
+    return engine
+
+
+def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
+    engine = engine_options(path)
+    map_bytes = fit_map(path, map_bytes)
+    _create_readers(readers_of(path))
+    while True:
+        try:
+            return lmdb.open(
+                str(path),
+                subdir=False,
+                map_size=map_bytes,
+                max_dbs=len(Bucket) + 1,
+                max_readers=READERS_MAX,
+                mode=0o600,
+                sync=sync,
+                readahead=True,  # speeds up scans by tools; a member turns it off (see `warming`)
+                **engine,
+            )
+        except lmdb.MemoryError:
+            if map_bytes <= MAP_BYTES_MIN:
+                raise
+            map_bytes //= 2
+
+
+def _create_readers(path: Path) -> None:
+    """Allocate the first page of a new reader table with a regular write.
+
+    LMDB would write it through a memory map, which causes a bus error on a full volume.
+    """
+    try:
+        if not path.exists() or not path.stat().st_size:
+            path.touch(0o600)
+            path.write_bytes(bytes(mmap.PAGESIZE))
+    except OSError as error:
+        if error.errno in NO_ROOM:  # LMDB reports the other errors when it opens the file
+            raise lmdb.DiskError(str(error.strerror)) from error

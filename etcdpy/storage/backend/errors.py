@@ -1,0 +1,98 @@
+"""Errors of the backend, and their translation from LMDB's exceptions.
+
+Packages that use the backend do not import `lmdb`. Internal bugs raise `AssertionError` instead.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import lmdb
+
+from etcdpy.foundation.memory import address_limit_bytes
+from etcdpy.storage.backend.volume import volume_of
+
+# A write that fails with less free space than this is reported as a full disk. One batch can be this large.
+FREE_BYTES_MIN: Final = 64 << 20
+
+_FULL: Final = (lmdb.MapFullError, lmdb.TxnFullError, lmdb.DiskError)
+_DAMAGED: Final = (
+    lmdb.CorruptedError,
+    lmdb.InvalidError,
+    lmdb.PageNotFoundError,
+    lmdb.PanicError,
+    lmdb.VersionMismatchError,
+    lmdb.IncompatibleError,
+    lmdb.BadTxnError,  # raised by every read after a damaged page was read
+)
+
+
+class BackendError(Exception):
+    """The database could not be read or written. The member has to stop."""
+
+
+class BackendFull(BackendError):
+    """The disk is full, or the database has reached the size of its memory map."""
+
+
+class VolumeFull(BackendFull):
+    """The disk is full. Unlike other backend errors, this one is recoverable without a restart."""
+
+
+class BackendCorrupt(BackendError):
+    """The file is not a database of etcdpy, or it is damaged."""
+
+
+class BackendLocked(BackendError):
+    """Another member or tool has opened the file."""
+
+
+class BackendClosed(BackendError):
+    """The database was closed, or replaced by a snapshot from the leader."""
+
+
+def damaged(path: Path, reason: str) -> BackendCorrupt:
+    """Return the error for a damaged file, with advice for the operator."""
+    return BackendCorrupt(
+        f"{path} is damaged: {reason}. Remove this member from the cluster and add it again with an empty "
+        "data directory, or restore it from a snapshot"
+    )
+
+
+def translate(error: lmdb.Error, path: Path) -> BackendError:
+    """Convert an LMDB exception to a `BackendError`."""
+    if isinstance(error, _DAMAGED):
+        return damaged(path, str(error))
+    if is_out_of_address_space(error):
+        return BackendFull(f"{path} does not fit within the address space limit, ulimit -v ({error})")
+    # LMDB reports a short write as an I/O error, so the free space is checked too.
+    if isinstance(error, _FULL):
+        kind = VolumeFull if isinstance(error, lmdb.DiskError) else BackendFull
+        return kind(f"{path.parent}: no space for the database ({error})")
+    if not _has_free_space(path.parent):
+        return VolumeFull(f"{path.parent}: no space for the database (no space left on device)")
+    return BackendError(f"{path}: {error}")
+
+
+def is_out_of_address_space(error: lmdb.Error) -> bool:
+    """Return whether the error is a full memory map under an address space limit (`ulimit -v`)."""
+    return isinstance(error, lmdb.MapFullError) and address_limit_bytes() is not None
+
+
+@contextmanager
+def explained(path: Path) -> Iterator[None]:
+    """Convert LMDB exceptions raised in a `with` block to `BackendError`.
+
+    Wrap whole phases with it, such as startup. Wrapping each read would slow reads down.
+    """
+    try:
+        yield
+    except lmdb.Error as error:
+        raise translate(error, path) from error
+
+
+def _has_free_space(directory: Path) -> bool:
+    """Return whether at least `FREE_BYTES_MIN` are free on the disk."""
+    volume = volume_of(directory)
+    return volume is None or volume.available_bytes >= FREE_BYTES_MIN

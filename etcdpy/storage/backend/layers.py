@@ -1,0 +1,222 @@
+"""Reads and writes on a database whose latest changes are still in memory.
+
+Reads check three layers. The *open* batch receives all writes. The *frozen* batch is being written by the
+committer thread. LMDB has the rest. `Backend` moves changes from one layer to the next.
+
+All calls must come from one thread. An iterator must be exhausted before the next write.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from operator import itemgetter
+from typing import Any
+
+from etcdpy.storage.backend.batch import Batch
+from etcdpy.storage.backend.environment import Database
+from etcdpy.storage.backend.long_keys import CHUNK, Row
+from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX
+from etcdpy.storage.backend.shelves import MISSING
+
+
+class Layers:
+    """The rows of a database, overlaid with the open and frozen batches.
+
+    `Backend` inherits from this class instead of wrapping it, to save a call on each read and write.
+    """
+
+    def __init__(self, database: Database) -> None:
+        self._open = Batch()
+        self._frozen = Batch()
+        self._hidden: Batch | None = None  # the inactive open batch while writes are staged
+        self._use_batches()
+        self._read_from(database)
+
+    # ---- reads and writes
+
+    def get(self, bucket: int, key: bytes) -> bytes | None:
+        value = self._open_values[bucket].get(key, MISSING)
+        if value is MISSING:
+            if self._has_shelves:
+                value = self._changed_value(bucket, key)
+            else:
+                value = self._frozen_values[bucket].get(key, MISSING)
+            if value is MISSING:
+                if 0 < len(key) <= CHUNK:
+                    # `Reader.get` is inlined here because this runs for every request.
+                    value = self._read(key, None, self._dbs[bucket])
+                else:
+                    value = self._reader.get(bucket, key)
+        return value
+
+    def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
+        """Return the values of many keys. This is fastest if the bucket has no unflushed changes."""
+        if not len(self._open.overlays[bucket]) and not len(self._frozen.overlays[bucket]):
+            return self._reader.get_many(bucket, keys)
+        return [self.get(bucket, key) for key in keys]
+
+    def put(self, bucket: int, key: bytes, value: bytes) -> None:
+        assert key, "a key has at least one byte"
+        self._open_values[bucket][key] = value
+
+    def delete(self, bucket: int, key: bytes) -> None:
+        self._open_values[bucket][key] = None
+
+    def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
+        """Iterate over the keys and values of [start, end) in order. `end=None` means to the last key."""
+        for rows in self.pieces(bucket, start, end):
+            yield from rows
+
+    def pieces(
+        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
+    ) -> Iterator[list[Row]]:
+        """Iterate like `items`, but in lists of rows, which is faster."""
+        changed = self._changed_keys(bucket, start, end)
+        if not changed:
+            yield from self._reader.pieces(bucket, start, end, first_rows)
+            return
+        low = 0
+        for rows in self._reader.pieces(bucket, start, end, first_rows):
+            # Changed keys after the last row of this piece are merged into a later piece.
+            high = bisect_right(changed, rows[-1][0], low)
+            if high > low:
+                merged = self._merged(bucket, rows, changed[low:high])
+                low = high
+                if merged:
+                    yield merged
+            else:
+                yield rows
+        rest = self._merged(bucket, [], changed[low:])
+        if rest:
+            yield rest
+
+    def page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[Row], bytes | None]:
+        """Return about `rows_max` rows from the start of [start, end), and the next page's start or None.
+
+        Use this for scans that are interleaved with other work. No transaction stays open between pages, so
+        each page reflects the current state.
+        """
+        stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
+        is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not self._reader.has_long_keys
+        next_start = stored[-1][0] + AFTER if stored and not is_short else None
+        changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
+        if len(changed) > rows_max:
+            # Unflushed keys between two stored keys can far exceed a page, so cut the page short.
+            next_start = changed[rows_max]
+            del changed[rows_max:]
+            del stored[bisect_left(stored, next_start, key=itemgetter(0)) :]
+        return self._merged(bucket, stored, changed), next_start
+
+    def value_page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[bytes], bytes | None]:
+        """Like `page`, but return only the values.
+
+        This is twice as fast if the range has no unflushed changes.
+        """
+        if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
+            rows, next_start = self.page(bucket, start, end, rows_max)
+            return [value for _, value in rows], next_start
+        return self._reader.value_page(bucket, start, end, rows_max)
+
+    def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
+        """Return the last row of [start, end). The bucket must have no long keys."""
+        found: Row | None = None
+        for row in self._reader.descend(bucket, start, end):
+            value = self.get(bucket, row[0])
+            if value is not None:
+                found = (row[0], value)
+                break
+        for batch in (self._frozen, self._open):
+            for key in reversed(batch.overlays[bucket].keys(start, end)):
+                if found is not None and key <= found[0]:
+                    break
+                value = self.get(bucket, key)
+                if value is not None:
+                    found = (key, value)
+                    break
+        return found
+
+    def last(self, bucket: int) -> Row | None:
+        """Return the last row of a bucket without long keys."""
+        return self.floor(bucket, b"", b"\xff" * CHUNK)
+
+    def entries(self, bucket: int) -> int:
+        """Return the number of rows of a bucket on disk, without unflushed changes."""
+        return self._reader.entries(bucket)
+
+    @property
+    def pending_operations(self) -> int:
+        """Number of operations that are not on disk yet."""
+        return self._open.operations + self._frozen.operations
+
+    @property
+    def open_operations(self) -> int:
+        """Number of operations that wait for the next flush."""
+        return self._open.operations
+
+    # ---- staged writes
+
+    def begin_staging(self) -> None:
+        """Start a second open batch, to stage the writes of one entry that is applied in steps.
+
+        Reads, writes and flushes use whichever batch is active (see `switch_view`). The caller must not flush
+        the staged batch or write to the regular one.
+        """
+        assert self._hidden is None, "writes are staged already"
+        assert self._open.is_empty, "the backend has to be flushed before writes are staged"
+        self._hidden = Batch()
+
+    def switch_view(self) -> None:
+        """Switch between the staged batch and the regular open batch."""
+        hidden = self._hidden
+        assert hidden is not None, "no writes are staged"
+        self._open.shelve()
+        self._hidden, self._open = self._open, hidden
+        self._use_batches()
+
+    def end_staging(self) -> None:
+        """Make the staged batch, which must be active, the only open batch."""
+        assert self._hidden is not None, "no writes are staged"
+        assert self._hidden.is_empty, "something was written beside the staged batch"
+        self._hidden = None
+
+    # ---- the layers
+
+    def _read_from(self, database: Database) -> None:
+        """Open a reader on the latest state of `database`. The caller must close the previous reader."""
+        self._dbs: list[Any] = database.buckets
+        self._reader = database.reader()
+        self._read = self._reader.read
+
+    def _use_batches(self) -> None:
+        """Refresh the references to the open and frozen batches that `get` caches."""
+        self._open_values = self._open.values
+        self._frozen_values = self._frozen.values
+        self._has_shelves = self._open.shelved + self._frozen.shelved > 0
+
+    def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
+        """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""
+        changed = self._open.overlays[bucket].keys(start, end, limit)
+        frozen = self._frozen.overlays[bucket].keys(start, end, limit)
+        if frozen:
+            changed = sorted({*changed, *frozen})[: limit or None] if changed else frozen
+        return changed
+
+    def _changed_value(self, bucket: int, key: bytes) -> bytes | None:
+        """Return the unflushed value of a key, None if it is deleted, or `MISSING`."""
+        value = self._open.overlays[bucket].get(key)
+        return self._frozen.overlays[bucket].get(key) if value is MISSING else value
+
+    def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:
+        """Merge the unflushed changes to the keys in `changed` into `rows`, in key order."""
+        if not changed:
+            return rows
+        merged: dict[bytes, bytes | None] = dict(rows)
+        stored = len(merged)
+        for key in changed:
+            merged[key] = self._changed_value(bucket, key)
+        if len(merged) == stored:
+            return [(key, value) for key, value in merged.items() if value is not None]
+        return [(key, value) for key in sorted(merged) if (value := merged[key]) is not None]

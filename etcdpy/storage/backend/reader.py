@@ -1,0 +1,226 @@
+"""Read a consistent view of the database: its state when the read transaction began.
+
+A `Reader` may move between threads, but only one may use it at a time. LMDB cannot reuse pages that an open
+reader might still need, so the file grows until the reader is closed.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from itertools import islice
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
+from etcdpy.storage.backend.tally import table_bytes
+
+if TYPE_CHECKING:
+    import lmdb
+
+# A scan reads rows in pieces (lists of rows). Pieces start small because most scans are short, and grow
+# because large pieces are faster per row.
+PIECE_ROWS_MIN: Final = 64
+PIECE_ROWS_MAX: Final = 4096
+# Maximum size of the values in a piece. It is enforced only in buckets with overflow pages, because a full
+# piece of small values is at most a few megabytes anyway.
+PIECE_BYTES_MAX: Final = 2 << 20
+# Rows per piece in a values-only scan. Kept small because such a scan reads its last piece twice.
+VALUES_MAX: Final = 128
+# Maximum size of the long keys in a piece. Reassembling this many bytes from chunks takes about 5 ms.
+PIECE_KEY_BYTES_MAX: Final = 512 << 10
+
+# Appending this byte to a key gives the next possible key.
+AFTER: Final = b"\x00"
+
+_row_key = itemgetter(0)
+
+
+class Reader:
+    """A consistent view of all buckets."""
+
+    __slots__ = ("_closed", "_dbs", "_tails", "_txn", "has_long_keys", "read")
+
+    def __init__(
+        self, env: "lmdb.Environment", dbs: list[Any], tails: Any, closed: Callable[[], None] | None = None
+    ) -> None:
+        self._closed = closed
+        self._txn: Any = env.begin()
+        self._dbs = dbs
+        self._tails = tails
+        self.read: Callable[..., Any] = self._txn.get
+        self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """End the read transaction.
+
+        LMDB frees the reader slot only when the transaction object is freed. An unfinished scan may keep this
+        `Reader` alive until a garbage collection, so the reference is dropped explicitly.
+        """
+        txn, self._txn = self._txn, None
+        self.read = _read_closed
+        if txn is not None:
+            txn.abort()
+        closed, self._closed = self._closed, None
+        if closed is not None:
+            closed()
+
+    def get(self, bucket: int, key: bytes) -> bytes | None:
+        value: bytes | None
+        if len(key) <= CHUNK:
+            value = self.read(key, None, self._dbs[bucket]) if key else None
+        else:
+            value = self.read(tail_key(bucket, key), None, self._tails)
+        return value
+
+    def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
+        if not self.has_long_keys:
+            read, db = self.read, self._dbs[bucket]
+            return [read(key, None, db) if 0 < len(key) <= CHUNK else None for key in keys]
+        return [self.get(bucket, key) for key in keys]
+
+    def pieces(
+        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
+    ) -> Iterator[list[Row]]:
+        """Iterate over the rows of [start, end) in lists of growing size.
+
+        Args:
+            first_rows: the size of the first list. If it is 0, the lists are also limited by size in bytes.
+        """
+        is_sized = not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX
+        with self._txn.cursor(self._dbs[bucket]) as cursor:
+            low = first_row(start)
+            if not (cursor.set_range(low) if low else cursor.first()):
+                return
+            high = None if end is None else rows_end(end)
+            iterator = cursor.iternext()
+            size = min(first_rows, PIECE_ROWS_MAX) or PIECE_ROWS_MIN
+            more = True
+            while more:
+                rows: list[Row] = _take_bytes(iterator, size) if is_sized else list(islice(iterator, size))
+                more = bool(rows) if is_sized else len(rows) == size
+                if high is not None and rows and rows[-1][0] >= high:
+                    del rows[bisect_left(rows, high, key=_row_key) :]
+                    more = False
+                if self.has_long_keys:  # one mark can expand to any number of keys
+                    expanded = expand(self._txn, bucket, self._tails, rows, start, end)
+                    while rows := _take(expanded, size):
+                        yield rows
+                elif rows:
+                    yield rows
+                size = min(size * 4, PIECE_ROWS_MAX)
+
+    def value_page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[bytes], bytes | None]:
+        """Return the first values of [start, end), and the next start or None. Requires no long keys."""
+        values: list[bytes] = []
+        with self._txn.cursor(self._dbs[bucket]) as cursor:
+            low = first_row(start)
+            if not (cursor.set_range(low) if low else cursor.first()):
+                return values, None
+            high = None if end is None else rows_end(end)
+            iterator = cursor.iternext(keys=False)
+            position = start
+            while True:
+                size = min(rows_max - len(values), VALUES_MAX)
+                piece: list[bytes] = list(islice(iterator, size))
+                last = cursor.key()
+                if len(piece) < size or (high is not None and last >= high):
+                    # The range ends inside this piece, so read it again with keys to find the end.
+                    break
+                values += piece
+                position = last + AFTER
+                if len(values) == rows_max:
+                    return values, position
+        for rows in self.pieces(bucket, position, end, size):
+            values += [value for _, value in rows]
+        return values, None
+
+    def sized_page(self, bucket: int, start: bytes, end: bytes, rows_max: int, bytes_max: int) -> list[Row]:
+        """Return the first rows of [start, end), stopping at `rows_max` rows or `bytes_max` bytes of values.
+
+        The row that reaches `bytes_max` is included. The bucket must have no long keys.
+        """
+        rows: list[Row] = []
+        with self._txn.cursor(self._dbs[bucket]) as cursor:
+            if cursor.set_range(start) if start else cursor.first():
+                rows = _take_bytes(cursor.iternext(), rows_max, bytes_max)
+        del rows[bisect_left(rows, end, key=_row_key) :]
+        return rows
+
+    def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
+        for rows in self.pieces(bucket, start, end):
+            yield from rows
+
+    def descend(self, bucket: int, start: bytes, end: bytes) -> Iterator[Row]:
+        """Iterate over the rows of [start, end) in reverse. The bucket must have no long keys."""
+        assert max(len(start), len(end)) <= CHUNK, f"bounds of {len(start)} and {len(end)} bytes"
+        with self._txn.cursor(self._dbs[bucket]) as cursor:
+            found = cursor.prev() if cursor.set_range(end) else cursor.last()
+            while found and cursor.key() >= start:
+                yield cursor.item()
+                found = cursor.prev()
+
+    def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
+        """Return the last row of [start, end). The bucket must have no long keys."""
+        return next(self.descend(bucket, start, end), None)
+
+    def last(self, bucket: int) -> Row | None:
+        """Return the last row of a bucket without long keys."""
+        with self._txn.cursor(self._dbs[bucket]) as cursor:
+            return cursor.item() if cursor.last() else None
+
+    def entries(self, bucket: int) -> int:
+        """Return the number of rows of a bucket. Long keys with the same first chunk count as one."""
+        return int(self._txn.stat(self._dbs[bucket])["entries"])
+
+    def table_bytes(self, bucket: int) -> int:
+        """Return the size of the pages of a bucket."""
+        return table_bytes(self._txn, self._dbs[bucket])
+
+    def overflow_bytes(self, bucket: int) -> int:
+        """Return the size of a bucket's overflow pages, which hold its large values."""
+        stat = self._txn.stat(self._dbs[bucket])
+        return int(stat["overflow_pages"] * stat["psize"])
+
+    def pages_in_use(self) -> int:
+        """Return the number of pages in use, including the two meta pages."""
+        total = 2
+        for db in (*self._dbs, self._tails):
+            stat = self._txn.stat(db)
+            total += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+        return total
+
+
+def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES_MAX) -> list[Row]:
+    """Return up to `rows_max` rows, stopping after the row whose value brings the total to `bytes_max`."""
+    taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
+    found: Iterator[Any] = islice(rows, rows_max)
+    for row in found:
+        taken.append(row)
+        whole: Row = row
+        bytes_max -= len(whole[1])
+        if bytes_max <= 0:
+            break
+    return taken
+
+
+def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:
+    """Return up to `rows_max` rows, or fewer if their keys are very long."""
+    taken: list[Row] = []
+    key_bytes = 0
+    for row in rows:
+        taken.append(row)
+        key_bytes += len(row[0])
+        if len(taken) == rows_max or key_bytes >= PIECE_KEY_BYTES_MAX:
+            break
+    return taken
+
+
+def _read_closed(*_arguments: object) -> None:
+    raise AssertionError("the view is closed")

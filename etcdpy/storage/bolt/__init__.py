@@ -1,0 +1,50 @@
+"""Reads and writes bbolt database files, the format in which etcd stores its data and sends snapshots."""
+
+from etcdpy.storage.bolt.errors import BoltError, CorruptFile, NoSuchBucket, TruncatedFile
+from etcdpy.storage.bolt.page import is_database
+from etcdpy.storage.bolt.reader import BoltFile
+from etcdpy.storage.bolt.snapshot_file import (
+    DIGEST_BYTES,
+    MISSING_DIGEST,
+    Status,
+    append_digest,
+    check_digest,
+    has_digest,
+    read_status,
+    summarize,
+    write_snapshot,
+)
+from etcdpy.storage.bolt.writer import (
+    Buckets,
+    DatabaseBuilder,
+    DatabaseLayout,
+    Source,
+    measure,
+    stream_pages,
+    write_file,
+)
+
+__all__ = [
+    "BoltFile",
+    "is_database",
+    "Buckets",
+    "Source",
+    "DatabaseBuilder",
+    "DatabaseLayout",
+    "measure",
+    "stream_pages",
+    "write_file",
+    "write_snapshot",
+    "append_digest",
+    "check_digest",
+    "has_digest",
+    "DIGEST_BYTES",
+    "MISSING_DIGEST",
+    "Status",
+    "read_status",
+    "summarize",
+    "BoltError",
+    "CorruptFile",
+    "TruncatedFile",
+    "NoSuchBucket",
+]

@@ -1,0 +1,162 @@
+"""Snapshot files as `etcdctl snapshot save` writes them: a bbolt database followed by its SHA-256 digest.
+
+A database's size is a multiple of 512 bytes, so a remainder of 32 bytes shows that a file has a digest.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from google.protobuf.message import DecodeError
+from google_crc32c import extend
+
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.storage.bolt.errors import CorruptFile
+from etcdpy.storage.bolt.writer import measure, stream_pages
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+    from pathlib import Path
+    from typing import BinaryIO
+
+    from etcdpy.storage.bolt.reader import BoltFile
+    from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout
+
+__all__ = [
+    "DIGEST_BYTES",
+    "MISSING_DIGEST",
+    "Status",
+    "has_digest",
+    "check_digest",
+    "read_status",
+    "summarize",
+    "append_digest",
+    "write_snapshot",
+]
+
+DIGEST_BYTES: Final = 32
+MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # etcdutl's message
+_SECTOR_BYTES: Final = 512
+_BLOCK_BYTES: Final = 1 << 20
+# Key sizes in the `key` bucket: a revision is two numbers and a separator, and a tombstone adds a letter.
+_REVISION_BYTES: Final = 17
+_TOMBSTONE_BYTES: Final = 18
+
+
+class Status(NamedTuple):
+    """The output of `etcdutl snapshot status`.
+
+    Attributes:
+        total_keys: number of keys that exist at the latest revision.
+        version: storage version; empty in snapshots of etcd 3.5 and older.
+    """
+
+    hash: int
+    revision: int
+    total_keys: int
+    total_size: int
+    version: str
+
+
+class KeySet(Protocol):
+    """Counts distinct live keys. A `set` satisfies this protocol, but keeps every key in memory."""
+
+    def add(self, key: bytes, /) -> None: ...
+
+    def discard(self, key: bytes, /) -> None: ...
+
+    def __len__(self) -> int: ...
+
+
+def append_digest(pages: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the pages, followed by their digest."""
+    digest = hashlib.sha256()
+    for page in pages:
+        digest.update(page)
+        yield page
+    yield digest.digest()
+
+
+def write_snapshot(file: BinaryIO, buckets: Buckets) -> DatabaseLayout:
+    """Write a database and its digest. This reads all records twice."""
+    layout = measure(buckets)
+    file.writelines(append_digest(stream_pages(buckets, layout)))
+    return layout
+
+
+def has_digest(file_bytes: int) -> bool:
+    """Return whether a file of this size ends with a digest."""
+    return file_bytes % _SECTOR_BYTES == DIGEST_BYTES
+
+
+def check_digest(path: Path, on_read: Callable[[int], None] | None = None) -> int:
+    """Verify the digest of a snapshot file and return the size of the database in it. Raises CorruptFile.
+
+    Args:
+        on_read: called with the size of each block that was read.
+    """
+    size = path.stat().st_size
+    if not has_digest(size):
+        raise CorruptFile(MISSING_DIGEST)
+    remaining = size - DIGEST_BYTES
+    digest = hashlib.sha256()
+    with path.open("rb") as file:
+        while remaining and (block := file.read(min(remaining, _BLOCK_BYTES))):
+            digest.update(block)
+            remaining -= len(block)
+            if on_read is not None:
+                on_read(len(block))
+        expected = file.read()
+    if expected != digest.digest():
+        raise CorruptFile(f"expected sha256 {_go_bytes(expected)}, got {_go_bytes(digest.digest())}")
+    return size - DIGEST_BYTES
+
+
+def _go_bytes(data: bytes) -> str:
+    """Format bytes as Go prints a slice, so that the message matches etcdutl's."""
+    return "[" + " ".join(str(byte) for byte in data) + "]"
+
+
+def read_status(reader: BoltFile) -> Status:
+    """Verify a database and return its status.
+
+    Raises:
+        CorruptFile: a page or a record is damaged.
+    """
+    reader.check()
+    sources = {name: partial(reader.items, name) for name in reader.buckets()}
+    return summarize(sources, reader.size_bytes)
+
+
+def summarize(buckets: Buckets, size_bytes: int, keys: KeySet | None = None) -> Status:
+    """Return the status of a snapshot with these buckets. Raises CorruptFile."""
+    checksum = revision = 0
+    version = b""
+    if keys is None:
+        keys = set()
+    for bucket in sorted(buckets):
+        checksum = extend(checksum, bucket)
+        for name, value in buckets[bucket]():
+            checksum = extend(extend(checksum, name), value)
+            if bucket == b"key":
+                revision = _update_keys(name, value, keys)
+            elif bucket == b"meta" and name == b"storageVersion":
+                version = value
+    return Status(checksum, revision, len(keys), size_bytes, version.decode("ascii", "replace"))
+
+
+def _update_keys(name: bytes, value: bytes, keys: KeySet) -> int:
+    """Add the key of a record to `keys`, or remove it for a tombstone. Return the revision of the record."""
+    if len(name) not in (_REVISION_BYTES, _TOMBSTONE_BYTES):
+        raise CorruptFile(f"cannot parse revision key: {name!r} has {len(name)} bytes")
+    try:
+        key = KeyValue.FromString(value).key
+    except DecodeError as error:
+        raise CorruptFile(f"cannot unmarshal value, key: {name!r}: {error}") from error
+    if len(name) == _REVISION_BYTES:
+        keys.add(key)
+    else:
+        keys.discard(key)
+    return int.from_bytes(name[:8], "big")

@@ -1,0 +1,356 @@
+"""Write bbolt files that etcd can open, as one stream of pages.
+
+The records are sorted, so each tree is built bottom-up. Records arrive in lists, and the full pages of a list
+are encoded together. Only the first key and the id of each page are kept, for the parent branch. Memory use
+is therefore one list plus one unfinished page per tree level, regardless of the size of the data.
+
+The meta pages are at the start of the file, but their content is known only at the end. `write_file` seeks
+back and writes them last. A stream cannot seek, so `measure` first computes the layout without encoding any
+pages, and `stream_pages` then repeats the build and writes it. Both must read the same records, for example
+from one database transaction.
+
+Pages are filled to 90%, as bbolt does for sequential inserts, so that the first updates do not split them. As
+in etcd's own files, no freelist is stored; bbolt scans for free pages when it opens the file, and finds none.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain
+from operator import add, lt, sub
+from struct import pack
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.storage.bolt.errors import KeyTooLong
+from etcdpy.storage.bolt.page import (
+    BRANCH,
+    BRANCH_ELEMENT,
+    BUCKET_FLAG,
+    BUCKET_HEADER,
+    ELEMENT_BYTES,
+    HEADER,
+    HEADER_BYTES,
+    INLINE_ROOT,
+    KEY_BYTES_MAX,
+    LEAF,
+    META_PAGES,
+    NO_FREELIST,
+    PAGE_BYTES,
+    PAGE_BYTES_MIN,
+    VALUE_BYTES_MAX,
+    Meta,
+    encode_meta,
+)
+
+if TYPE_CHECKING:
+    from typing import BinaryIO
+
+__all__ = ["Buckets", "DatabaseBuilder", "DatabaseLayout", "Source", "measure", "stream_pages", "write_file"]
+
+Row = tuple[bytes, bytes]
+# A function that returns the sorted keys and values of a bucket. It may be called more than once.
+Source = Callable[[], Iterable[Row]]
+Buckets = Mapping[bytes, Source]
+
+_TRANSACTION_ID: Final = 2  # the newer meta page is page 0, as in copies written by bbolt
+_PAGE_BYTES_MAX: Final = 1 << 16  # keeps a page's element count far below the 16-bit limit
+# When a branch is full, its newest child moves to the next branch, so that each has at least two children.
+_SPLIT_CHILDREN_MIN: Final = 3
+# Minimum rows per leaf, as in bbolt. Two large values in one leaf waste less space than in two leaves.
+_LEAF_ROWS_MIN: Final = 2
+# The records of a `Source` are encoded in lists of about this size.
+_LIST_BYTES: Final = 1 << 16
+
+
+class DatabaseLayout(NamedTuple):
+    """The result of a build, as stored in the meta pages: page id of the root, number of pages, page size."""
+
+    root: int
+    high_water: int
+    page_bytes: int
+
+    @property
+    def size_bytes(self) -> int:
+        return self.high_water * self.page_bytes
+
+    def encode(self) -> bytes:
+        """Return the meta pages, with which the file begins."""
+        newer = Meta(self.page_bytes, self.root, NO_FREELIST, self.high_water, _TRANSACTION_ID)
+        return encode_meta(0, newer) + encode_meta(1, newer._replace(transaction_id=_TRANSACTION_ID - 1))
+
+
+def write_file(file: BinaryIO, buckets: Buckets, *, page_bytes: int = PAGE_BYTES) -> DatabaseLayout:
+    """Write a database to an empty, seekable file."""
+    builder = DatabaseBuilder(page_bytes)
+    file.seek(META_PAGES * page_bytes)
+    file.writelines(_build(builder, buckets))
+    file.seek(0)
+    file.write(builder.layout.encode())
+    return builder.layout
+
+
+def measure(buckets: Buckets, *, page_bytes: int = PAGE_BYTES) -> DatabaseLayout:
+    """Return the layout that a database with these records will have.
+
+    Reads all records but encodes no pages.
+    """
+    builder = DatabaseBuilder(page_bytes, encode=False)
+    for _ in _build(builder, buckets):
+        pass
+    return builder.layout
+
+
+def stream_pages(buckets: Buckets, layout: DatabaseLayout) -> Iterator[bytes]:
+    """Yield the bytes of a database in file order.
+
+    `layout` is the result of `measure` for the same records.
+    """
+    yield layout.encode()
+    builder = DatabaseBuilder(layout.page_bytes)
+    yield from _build(builder, buckets)
+    assert builder.layout == layout, f"measured {layout}, but wrote {builder.layout}"
+
+
+def _build(builder: DatabaseBuilder, buckets: Buckets) -> Iterator[bytes]:
+    for name in sorted(buckets):
+        rows: list[Row] = []
+        size = 0
+        for row in buckets[name]():
+            rows.append(row)
+            size += ELEMENT_BYTES + len(row[1])
+            if size >= _LIST_BYTES:
+                yield builder.add(rows)
+                rows, size = [], 0
+        yield builder.add(rows) + builder.end_bucket(name)
+    yield builder.finish()
+
+
+class DatabaseBuilder:
+    """Builds a database incrementally, one bucket at a time, with the buckets in any order.
+
+    Each method returns the pages that it has completed, which go into the file in that order after the meta
+    pages. The result does not depend on how the records are split into lists. With `encode=False`, pages are
+    only counted.
+    """
+
+    def __init__(self, page_bytes: int = PAGE_BYTES, *, encode: bool = True) -> None:
+        assert PAGE_BYTES_MIN <= page_bytes <= _PAGE_BYTES_MAX, f"invalid page size {page_bytes}"
+        assert page_bytes & (page_bytes - 1) == 0, f"invalid page size {page_bytes}"
+        self._pages = _Pages(page_bytes, encode)
+        self._tree = _Tree(self._pages, 0)
+        self._buckets: list[Row] = []
+        self._root = 0
+
+    @property
+    def layout(self) -> DatabaseLayout:
+        assert self._root, "the build is not finished"
+        return DatabaseLayout(self._root, self._pages.next_id, self._pages.page_bytes)
+
+    @property
+    def next_page(self) -> int:
+        """The id of the page that is written next."""
+        return self._pages.next_id
+
+    def add(self, rows: list[Row]) -> bytes:
+        """Add records to the current bucket. The keys have to be in ascending order."""
+        self._tree.add(rows)
+        return self._pages.take()
+
+    def end_bucket(self, name: bytes) -> bytes:
+        """Finish the current bucket under the given name, and start the next one."""
+        self._buckets.append((name, self._tree.finish_bucket()))
+        self._tree = _Tree(self._pages, 0)
+        return self._pages.take()
+
+    def fork(self, *, encode: bool) -> DatabaseBuilder:
+        """Return a new builder that continues after the finished buckets. Call this between buckets."""
+        other = DatabaseBuilder(self._pages.page_bytes, encode=encode)
+        other._pages.next_id = self._pages.next_id
+        other._buckets = list(self._buckets)
+        return other
+
+    def finish(self) -> bytes:
+        """Finish the database by writing the root bucket."""
+        root = _Tree(self._pages, BUCKET_FLAG)
+        root.add(sorted(self._buckets))
+        self._root = root.finish()
+        return self._pages.take()
+
+
+class _Pages:
+    """Assigns page ids, and collects the encoded pages in their order."""
+
+    def __init__(self, page_bytes: int, encode: bool) -> None:
+        self.page_bytes = page_bytes
+        self.encode = encode
+        self.next_id = META_PAGES
+        self._parts: list[bytes] = []
+
+    def take(self) -> bytes:
+        parts, self._parts = self._parts, []
+        return b"".join(parts)
+
+    def write(self, flags: int, count: int, content_bytes: int, content: list[bytes]) -> int:
+        """Add a page with `count` elements and the overflow pages that it needs. Return its id."""
+        page_id = self.next_id
+        overflow, last = divmod(HEADER_BYTES + content_bytes - 1, self.page_bytes)
+        self.next_id = page_id + overflow + 1
+        if self.encode:
+            parts = self._parts
+            parts.append(HEADER.pack(page_id, flags, count, overflow))
+            parts += content
+            parts.append(bytes(self.page_bytes - 1 - last))
+        return page_id
+
+
+class _Tree:
+    """A tree under construction: the unfinished leaf and one unfinished branch for each level above it."""
+
+    def __init__(self, pages: _Pages, flags: int) -> None:
+        self._pages = pages
+        self._flags = flags
+        self._fill_bytes = pages.page_bytes * 9 // 10 - HEADER_BYTES
+        self._leaf: list[Row] = []
+        self._levels: list[_Level] = []
+
+    def add(self, rows: list[Row]) -> None:
+        """Add records, and write all leaves but the last one."""
+        rows = self._leaf + rows
+        offsets = _offsets(rows)
+        cuts = [0]
+        while True:
+            start = cuts[-1]
+            end = bisect_right(offsets, offsets[start] + self._fill_bytes, start) - 1
+            if end < start + _LEAF_ROWS_MIN:
+                end = start + _LEAF_ROWS_MIN
+            if end >= len(rows):
+                break
+            cuts.append(end)
+        self._leaf = rows[start:]
+        if start:
+            self._write_leaves(rows, offsets, cuts)
+
+    def finish_bucket(self) -> bytes:
+        """Finish the tree. Return its value in the root bucket: the root page id, or the inline bucket."""
+        rows, offsets = self._leaf, _offsets(self._leaf)
+        if self._levels or HEADER_BYTES + offsets[-1] > self._pages.page_bytes // 4:
+            return BUCKET_HEADER.pack(self.finish(), 0)
+        table, parts = _encode_elements(self._flags, rows, offsets, [0, len(rows)])
+        return b"".join(
+            [BUCKET_HEADER.pack(INLINE_ROOT, 0), HEADER.pack(0, LEAF, len(rows), 0), table, *parts]
+        )
+
+    def finish(self) -> int:
+        """Write the unfinished pages and return the page id of the root."""
+        self._write_leaves(self._leaf, _offsets(self._leaf), [0, len(self._leaf)])
+        height = 0
+        while height < len(self._levels) - 1 or len(self._levels[height].children) > 1:
+            self._finish_branch(height)
+            height += 1
+        return self._levels[height].children[0][1]
+
+    def _write_leaves(self, rows: list[Row], offsets: list[int], cuts: list[int]) -> None:
+        """Write one leaf for the rows between each pair of consecutive `cuts`."""
+        pages = self._pages
+        table, parts = _encode_elements(self._flags, rows, offsets, cuts) if pages.encode else (b"", [])
+        start = 0
+        for end in cuts[1:]:
+            content = parts and [
+                table[start * ELEMENT_BYTES : end * ELEMENT_BYTES],
+                *parts[2 * start : 2 * end],
+            ]
+            page_id = pages.write(LEAF, end - start, offsets[end] - offsets[start], content)
+            self._add_child(0, rows[start][0] if rows else b"", page_id)
+            start = end
+
+    def _add_child(self, height: int, key: bytes, page_id: int) -> None:
+        if height == len(self._levels):
+            self._levels.append(_Level())
+        level = self._levels[height]
+        needed = ELEMENT_BYTES + len(key)
+        if level.content_bytes + needed > self._fill_bytes and len(level.children) >= _SPLIT_CHILDREN_MIN:
+            newest = level.pop()
+            self._finish_branch(height)
+            level.push(*newest)
+        level.push(key, page_id)
+
+    def _finish_branch(self, height: int) -> None:
+        level = self._levels[height]
+        content = _encode_branch(level.children) if self._pages.encode else []
+        page_id = self._pages.write(BRANCH, len(level.children), level.content_bytes, content)
+        first_key = level.children[0][0]
+        level.clear()
+        self._add_child(height + 1, first_key, page_id)
+
+
+class _Level:
+    """The unfinished branch page of one level: first key and page id of each child."""
+
+    def __init__(self) -> None:
+        self.children: list[tuple[bytes, int]] = []
+        self.content_bytes = 0
+
+    def push(self, key: bytes, page_id: int) -> None:
+        self.children.append((key, page_id))
+        self.content_bytes += ELEMENT_BYTES + len(key)
+
+    def pop(self) -> tuple[bytes, int]:
+        child = self.children.pop()
+        self.content_bytes -= ELEMENT_BYTES + len(child[0])
+        return child
+
+    def clear(self) -> None:
+        self.children = []
+        self.content_bytes = 0
+
+
+def _offsets(rows: list[Row]) -> list[int]:
+    """Return the cumulative leaf size in bytes of the first 0, 1, 2, ... rows."""
+    offsets, size = [0], 0
+    for key, value in rows:
+        size += ELEMENT_BYTES + len(key) + len(value)
+        offsets.append(size)
+    return offsets
+
+
+def _encode_elements(
+    flags: int, rows: list[Row], offsets: list[int], cuts: list[int]
+) -> tuple[bytes, list[bytes]]:
+    """Return the leaf element table for the rows up to the last cut, and a flat list of keys and values.
+
+    Built-in functions do the per-row work, which is several times faster than a Python loop.
+    """
+    parts = list(chain.from_iterable(rows))
+    keys, count = parts[::2], cuts[-1]
+    assert all(map(lt, [b"", *keys], keys)), f"a key after {keys[0]!r} is empty or out of order"
+    sizes = list(map(len, parts[: 2 * count]))
+    if (longest := max(sizes[::2], default=0)) > KEY_BYTES_MAX:
+        start_text = max(keys[:count], key=len)[:20].decode(errors="replace")
+        raise KeyTooLong(
+            f"the name {start_text!r}... has {longest} bytes, and etcd's format allows {KEY_BYTES_MAX}: "
+            "delete the user or role with that name"
+        )
+    assert offsets[count] <= VALUE_BYTES_MAX, f"{offsets[count]} bytes at once"
+    # Each element stores the distance to its key. In the leaf [start, end), that distance for element i spans
+    # end - i elements and i - start records. `shifts` holds the part that does not depend on i.
+    shifts: list[int] = []
+    start = 0
+    for end in cuts[1:]:
+        shifts += [(start + end) * ELEMENT_BYTES - offsets[start]] * (end - start)
+        start = end
+    table = [flags] * (4 * count)
+    step = 2 * ELEMENT_BYTES
+    table[1::4] = map(add, shifts, map(sub, offsets, range(0, count * step, step)))
+    table[2::4] = sizes[::2]
+    table[3::4] = sizes[1::2]
+    return pack(f"<{len(table)}I", *table), parts
+
+
+def _encode_branch(children: list[tuple[bytes, int]]) -> list[bytes]:
+    parts = []
+    distance = len(children) * ELEMENT_BYTES
+    for key, child in children:
+        parts.append(BRANCH_ELEMENT.pack(distance, len(key), child))
+        distance += len(key) - ELEMENT_BYTES
+    return parts + [key for key, _ in children]

@@ -1,0 +1,108 @@
+"""Errors of the write-ahead log. Each message names the file and says what the operator can do."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.foundation.fsync import NO_ROOM
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+__all__ = [
+    "WalError",
+    "CorruptRecord",
+    "MissingSegment",
+    "MissingEntries",
+    "MissingSnapshotRecord",
+    "LockedDirectory",
+    "LogExists",
+    "LogFailed",
+    "CorruptSnapshot",
+]
+
+_START_OVER = (
+    "Nothing was changed. Restore this member from a snapshot, or remove it from the cluster and add it "
+    "again with an empty data directory."
+)
+
+
+class WalError(Exception):
+    """Base class of the errors of the write-ahead log and the snapshot files."""
+
+
+class CorruptRecord(WalError):
+    """An fsynced record is damaged. It may contain acknowledged requests, so it cannot be skipped."""
+
+    def __init__(self, path: Path, offset: int, reason: str) -> None:
+        super().__init__(f"{path}: corrupt record at offset {offset}: {reason}. {_START_OVER}")
+        self.path = path
+        self.offset = offset
+        self.reason = reason
+
+
+class MissingSegment(WalError):
+    """The directory contains no log, or a segment in the middle is missing."""
+
+    def __init__(self, directory: Path, reason: str) -> None:
+        super().__init__(f"{directory}: {reason}. {_START_OVER}")
+
+
+class MissingEntries(WalError):
+    """The log has a gap between entries, or ends before its commit index."""
+
+    def __init__(self, path: Path, reason: str) -> None:
+        super().__init__(f"{path}: {reason}. {_START_OVER}")
+
+
+class MissingSnapshotRecord(WalError):
+    """The log has no record of the requested snapshot, or its record has a different term."""
+
+    def __init__(self, directory: Path, reason: str) -> None:
+        super().__init__(f"{directory}: {reason}. Open it at one of the snapshots recorded in the log.")
+
+
+class LockedDirectory(WalError):
+    """Another process has opened the log."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(f"{path} is locked: another member is running on this directory")
+
+
+class LogExists(WalError):
+    """The directory already contains a log."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(f"{directory} already contains a log")
+
+
+class LogFailed(WalError):
+    """A write or fsync failed. The log rejects all further writes."""
+
+    def __init__(self, path: Path, error: OSError) -> None:
+        super().__init__(
+            f"{path}: I/O error ({error}). No more entries are accepted; acknowledged writes "
+            "are safe. Free some space or replace the disk, then restart this member."
+        )
+
+
+class SnapshotFailed(WalError):
+    """A snapshot file could not be written.
+
+    Attributes:
+        lacks_room: whether the volume is full.
+    """
+
+    def __init__(self, path: Path, error: OSError) -> None:
+        super().__init__(
+            f"{path}: I/O error ({error}). Acknowledged writes are safe in the log. Free some space "
+            "or replace the disk, then restart this member."
+        )
+        self.lacks_room = error.errno in NO_ROOM
+
+
+class CorruptSnapshot(WalError):
+    """A snapshot file is damaged."""
+
+    def __init__(self, path: Path, reason: str) -> None:
+        super().__init__(f"{path}: {reason}")

@@ -1,0 +1,186 @@
+"""File system interface, so that tests and the simulator can substitute a simulated disk.
+
+A crash may lose any unsynced writes, in any order, in whole 512-byte sectors: each sector is either fully
+written or unchanged. Renames, new files and removals may be lost until the directory is fsynced. A simulated
+disk should model exactly these losses.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import struct
+import sys
+from typing import TYPE_CHECKING, Final, Protocol
+
+from etcdpy.foundation.fsync import sync_data, sync_path
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+__all__ = ["Files", "RealFiles", "remove_file", "replace_file", "write_all"]
+
+
+class Files(Protocol):
+    """File system operations. They raise `OSError`."""
+
+    def open(self, path: Path, *, create: bool = False) -> int:
+        """Open a file for reading and writing. `create` creates it (mode 0600) if it does not exist."""
+        ...
+
+    def close(self, descriptor: int) -> None: ...
+
+    def lock(self, descriptor: int) -> bool:
+        """Lock the file exclusively until it is closed. Return False if it is locked already."""
+        ...
+
+    def pwrite(self, descriptor: int, data: bytes | memoryview, offset: int) -> int: ...
+
+    def truncate(self, descriptor: int, length: int) -> None: ...
+
+    def preallocate(self, descriptor: int, length: int) -> None:
+        """Extend the file to this length with zeros, and reserve the space on disk."""
+        ...
+
+    def fdatasync(self, descriptor: int) -> None: ...
+
+    def read(self, path: Path) -> bytes: ...
+
+    def read_at(self, path: Path, offset: int, size: int) -> bytes:
+        """Return `size` bytes starting at `offset`, or fewer at the end of the file."""
+        ...
+
+    def rename(self, source: Path, target: Path) -> None: ...
+
+    def remove(self, path: Path) -> None: ...
+
+    def make_directory(self, path: Path) -> None:
+        """Create the directory (mode 0700) and its parents and fsync them. It may exist already."""
+        ...
+
+    def list_directory(self, path: Path) -> list[str]:
+        """Return the sorted names in the directory, or an empty list if it does not exist."""
+        ...
+
+    def sync_directory(self, path: Path) -> None: ...
+
+
+# Use open file description locks, as etcd does, so that etcd and etcdpy cannot use the same files at once.
+# etcd would not see an flock() lock.
+_LOCK_COMMAND: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)
+_WHOLE_FILE: Final = struct.pack("hhqqi0q", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+_HELD_BY_ANOTHER: Final = (errno.EAGAIN, errno.EACCES)
+
+
+class RealFiles:
+    """The real file system. `unsafe_no_fsync` disables all fsyncs, like etcd's flag of that name."""
+
+    def __init__(self, *, unsafe_no_fsync: bool = False) -> None:
+        self._syncs = not unsafe_no_fsync
+
+    def open(self, path: Path, *, create: bool = False) -> int:
+        return os.open(path, os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0), 0o600)
+
+    def close(self, descriptor: int) -> None:
+        os.close(descriptor)
+
+    def lock(self, descriptor: int) -> bool:
+        try:
+            if _LOCK_COMMAND is None:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            else:
+                fcntl.fcntl(descriptor, _LOCK_COMMAND, _WHOLE_FILE)
+        except OSError as error:
+            if error.errno in _HELD_BY_ANOTHER:
+                return False
+            raise
+        return True
+
+    def pwrite(self, descriptor: int, data: bytes | memoryview, offset: int) -> int:
+        return os.pwrite(descriptor, data, offset)
+
+    def truncate(self, descriptor: int, length: int) -> None:
+        os.ftruncate(descriptor, length)
+
+    def preallocate(self, descriptor: int, length: int) -> None:
+        if os.fstat(descriptor).st_size >= length:
+            return
+        if sys.platform == "linux":
+            try:
+                os.posix_fallocate(descriptor, 0, length)
+            except OSError as error:
+                if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+                    raise
+            else:
+                return
+        os.ftruncate(descriptor, length)
+
+    def fdatasync(self, descriptor: int) -> None:
+        if self._syncs:
+            sync_data(descriptor)
+
+    def read(self, path: Path) -> bytes:
+        return path.read_bytes()
+
+    def read_at(self, path: Path, offset: int, size: int) -> bytes:
+        with path.open("rb", buffering=0) as file:
+            # Cap the read at the file size, so that a corrupt length field cannot cause a huge allocation.
+            left = max(os.fstat(file.fileno()).st_size - offset, 0)
+            return os.pread(file.fileno(), min(size, left), offset)
+
+    def rename(self, source: Path, target: Path) -> None:
+        os.rename(source, target)
+
+    def remove(self, path: Path) -> None:
+        path.unlink()
+
+    def make_directory(self, path: Path) -> None:
+        if path.is_dir():
+            return
+        self.make_directory(path.parent)
+        path.mkdir(mode=0o700, exist_ok=True)
+        self.sync_directory(path.parent)
+
+    def list_directory(self, path: Path) -> list[str]:
+        try:
+            return sorted(os.listdir(path))
+        except FileNotFoundError:
+            return []
+
+    def sync_directory(self, path: Path) -> None:
+        if self._syncs:
+            sync_path(path)
+
+
+def replace_file(files: Files, path: Path, data: bytes) -> None:
+    """Atomically replace a small file and fsync it. A crash leaves either the old or the new content."""
+    staging = path.with_name(path.name + ".tmp")
+    descriptor = files.open(staging, create=True)
+    try:
+        files.truncate(descriptor, 0)
+        write_all(files, descriptor, data, 0)
+        files.fdatasync(descriptor)
+    finally:
+        files.close(descriptor)
+    files.rename(staging, path)
+    files.sync_directory(path.parent)
+
+
+def remove_file(files: Files, path: Path) -> bool:
+    """Remove a file durably. Return whether it existed."""
+    if path.name not in files.list_directory(path.parent):
+        return False
+    files.remove(path)
+    files.sync_directory(path.parent)
+    return True
+
+
+def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:
+    """Write all of `data`. A short write is continued, so that its cause surfaces as an `OSError`."""
+    written = files.pwrite(descriptor, data, offset)
+    while written < len(data):
+        step = files.pwrite(descriptor, memoryview(data)[written:], offset + written)
+        if step <= 0:
+            raise OSError(errno.EIO, "the disk accepts no more data and reports no error")
+        written += step

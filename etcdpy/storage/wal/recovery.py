@@ -1,0 +1,331 @@
+"""Replay a log at startup: turn the records of its segments into entries, hard state and metadata.
+
+Every segment but the newest was fsynced before the next one started, so any error in it is corruption. The
+newest may end in a torn write (see `torn_write`). Valid records are also cross-checked, because the CRC does
+not cover a record's kind and Raft must never receive a log with a gap: indexes must be consecutive, terms
+must not decrease, and the commit index must not exceed the last entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from etcdpy.proto import raft_pb2, wal_pb2
+from etcdpy.proto.wire.protobuf import decode_varint
+from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord
+from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
+from etcdpy.storage.wal.segment import contiguous_end, list_segments
+from etcdpy.storage.wal.torn_write import content_end, is_torn
+
+if TYPE_CHECKING:
+    from etcdpy.storage.wal.files import Files
+
+__all__ = ["Recovered", "Recovery", "SegmentScan", "SnapshotRecord", "read_snapshot_records"]
+
+_Message = TypeVar("_Message", bound=Message)
+
+# Module constants, because looking up an enum member costs as much as comparing bytes.
+_METADATA: Final = RecordKind.METADATA
+_ENTRY: Final = RecordKind.ENTRY
+_STATE: Final = RecordKind.STATE
+_CONF_CHANGE: Final = int(raft_pb2.EntryConfChange)
+_TAG_TYPE: Final = 0x08
+_TAG_TERM: Final = 0x10
+_TAG_INDEX: Final = 0x18
+_TAG_DATA: Final = 0x22
+_TYPE_MAX: Final = 2
+
+# At one election per millisecond, reaching this term takes nine thousand years. A larger value indicates
+# corruption, such as a member id read from a record whose kind is damaged.
+_TERM_MAX: Final = 1 << 48
+
+
+@dataclass(slots=True, frozen=True)
+class SnapshotRecord:
+    """WAL record of a snapshot that covers the entries up to `index`. The log can be opened at it.
+
+    `conf_state` is an encoded ConfState.
+    """
+
+    index: int = 0
+    term: int = 0
+    conf_state: bytes | None = None
+
+    def encode(self) -> bytes:
+        message = wal_pb2.Snapshot(index=self.index, term=self.term)
+        if self.conf_state is not None:
+            message.conf_state.MergeFromString(self.conf_state)
+            message.conf_state.SetInParent()
+        return message.SerializeToString()
+
+
+@dataclass(slots=True)
+class Recovered:
+    """The contents of a log after a snapshot.
+
+    `encoded` holds the entries as they were written. If a torn write was removed, `repaired` is the path of a
+    copy of the original segment.
+    """
+
+    metadata: bytes
+    hard_state: raft_pb2.HardState | None
+    encoded: list[bytes]
+    repaired: Path | None = None
+
+    @property
+    def entries(self) -> list[raft_pb2.Entry]:
+        """The decoded entries. Every access decodes them again."""
+        return [raft_pb2.Entry.FromString(data) for data in self.encoded]
+
+
+class SegmentScan:
+    """Reads one segment with a `RecordReader`, and distinguishes a torn final write from corruption.
+
+    After the scan, `offset` is the position for the next record and `crc` is the running CRC there. `torn` is
+    set if a torn write must be removed at that position.
+    """
+
+    def __init__(self, path: Path, data: bytes, crc: int | None, *, newest: bool) -> None:
+        self.path = path
+        self.torn = False
+        self._newest = newest
+        self._reader = RecordReader(data, crc)
+
+    @property
+    def offset(self) -> int:
+        return self._reader.offset
+
+    @property
+    def crc(self) -> int | None:
+        return self._reader.crc
+
+    @property
+    def record(self) -> RecordReader:
+        """The record that `advance` has read, with `start`, `kind` and `body`."""
+        return self._reader
+
+    def __iter__(self) -> Iterator[tuple[int, RecordKind, bytes]]:
+        reader = self._reader
+        while self.advance():
+            yield reader.start, reader.kind, reader.body
+
+    def advance(self) -> bool:
+        """Read the next record. Return False at the end.
+
+        Raises:
+            CorruptRecord: the segment is damaged.
+        """
+        reader = self._reader
+        try:
+            if reader.advance():
+                return True
+            if content_end(reader.data) <= reader.offset:
+                return False
+            reason = "there is data after the last record"
+        except BadRecord as bad:
+            reason = bad.reason
+        if not (self._newest and is_torn(reader.data, reader.offset)):
+            raise CorruptRecord(self.path, reader.offset, reason)
+        self.torn = True
+        return False
+
+
+class Recovery:
+    """Collects the entries and hard state written after a snapshot, one segment at a time."""
+
+    def __init__(self, snapshot: SnapshotRecord) -> None:
+        self.metadata: bytes | None = None
+        self.hard_state: raft_pb2.HardState | None = None
+        self.hard_state_bytes = b""
+        self.encoded: list[bytes] = []
+        self._terms: list[int] = []
+        self._snapshot = snapshot
+        self._snapshot_found = False
+        self._term_at_snapshot = 0  # term of the entry at the snapshot's index, 0 without such an entry
+        self._path: Path
+        self._offset = 0
+
+    @property
+    def last_index(self) -> int:
+        return self._snapshot.index + len(self.encoded)
+
+    def read_segment(self, scan: SegmentScan) -> None:
+        """Read one segment. Segments must be passed in name order."""
+        self._path = scan.path
+        head = [_METADATA, RecordKind.CRC]
+        record = scan.record
+        while scan.advance():
+            self._offset = record.start
+            kind = record.kind
+            if head and (expected := head.pop()) is not kind:
+                raise self._corrupt(f"a {kind.name} record where the segment must have {expected.name}")
+            if kind is _ENTRY:
+                self._read_entry(record.body)
+            elif kind is _STATE:
+                self._read_state(record.body)
+            elif kind is RecordKind.SNAPSHOT:
+                self._read_snapshot(record.body)
+            elif kind is _METADATA:
+                self._read_metadata(record.body)
+            else:
+                assert kind is RecordKind.CRC, f"no reader for {kind}"  # the scan has already verified it
+        if head:
+            raise CorruptRecord(scan.path, scan.offset, "the header of the segment is incomplete")
+
+    def finish(self, directory: Path) -> Recovered:
+        """Validate and return the recovered contents of the log."""
+        assert self.metadata is not None, f"no segment of {directory} was read"
+        if not self._snapshot_found:
+            raise MissingSnapshotRecord(
+                directory, f"the log has no record of a snapshot at index {self._snapshot.index}"
+            )
+        state = self.hard_state
+        if state is not None and state.commit > self.last_index:
+            raise MissingEntries(
+                directory,
+                f"entries up to {state.commit} were committed but the log ends at {self.last_index}",
+            )
+        if state is not None and self._terms and state.term < self._terms[-1]:
+            # A crash persisted the entries but not the hard state written with them. The member had entered
+            # the entries' term, and never saved a vote in it. The corrected hard state is written to the log,
+            # because a lower term after these entries would look like corruption.
+            state = raft_pb2.HardState(term=self._terms[-1], vote=0, commit=state.commit)
+            self.hard_state, self.hard_state_bytes = state, state.SerializeToString()
+        return Recovered(self.metadata, state, self.encoded)
+
+    def _corrupt(self, reason: str) -> CorruptRecord:
+        return CorruptRecord(self._path, self._offset, reason)
+
+    def _read_metadata(self, body: bytes) -> None:
+        if self.metadata is None:
+            self.metadata = body
+        elif body != self.metadata:
+            raise self._corrupt(
+                "the metadata differs from that of an earlier segment: the segments are from different logs"
+            )
+
+    def _read_entry(self, body: bytes) -> None:
+        kind, term, index, data_bytes = read_entry_head(body) or self._parse_entry(body)
+        # A hard state record with a damaged kind parses as an entry: its term becomes the type, its vote the
+        # term, and its commit the index.
+        if not index or not 0 < term <= _TERM_MAX:
+            raise self._corrupt(f"not a raft entry: index {index}, term {term}")
+        if not data_bytes and kind == _CONF_CHANGE:
+            raise self._corrupt("a configuration change without data")
+        position = index - self._snapshot.index - 1
+        terms = self._terms
+        if position < 0:
+            # This entry overwrites all later indexes, including those after the snapshot.
+            terms.clear()
+            self.encoded.clear()
+            self._term_at_snapshot = term if position == -1 else 0
+            return
+        if position > len(terms):
+            raise MissingEntries(self._path, f"entry {index} follows {self.last_index}")
+        term_before = terms[position - 1] if position else 0
+        if term < term_before:
+            raise self._corrupt(f"term {term} at index {index} follows {term_before}")
+        if position < len(terms):
+            # A new leader overwrote the uncommitted entries from this index on.
+            del terms[position:]
+            del self.encoded[position:]
+        terms.append(term)
+        self.encoded.append(body)
+
+    def _parse_entry(self, body: bytes) -> tuple[int, int, int, int]:
+        """Decode an entry with protobuf, as a fallback for `read_entry_head`. Return the same tuple."""
+        entry = _decode(raft_pb2.Entry, self._path, self._offset, body)
+        # A normal entry may omit its type. Protobuf also treats an unknown type as omitted.
+        if body[:1] == bytes((_TAG_TYPE,)) and not entry.HasField("Type"):
+            raise self._corrupt(f"not a raft entry: index {entry.Index}, term {entry.Term}")
+        return entry.Type, entry.Term, entry.Index, len(entry.Data)
+
+    def _read_state(self, body: bytes) -> None:
+        state = _decode(raft_pb2.HardState, self._path, self._offset, body)
+        old_term = 0 if self.hard_state is None else self.hard_state.term
+        entry_term = self._terms[-1] if self._terms else 0
+        if not max(old_term, entry_term) <= state.term <= _TERM_MAX:
+            raise self._corrupt(f"hard state of term {state.term} after term {max(old_term, entry_term)}")
+        self.hard_state = state
+        self.hard_state_bytes = body
+
+    def _read_snapshot(self, body: bytes) -> None:
+        record = _decode_snapshot(self._path, self._offset, body)
+        if record.index != self._snapshot.index:
+            return
+        if record.term != self._snapshot.term:
+            raise MissingSnapshotRecord(
+                self._path,
+                f"the snapshot at index {record.index} is of term {record.term}, not {self._snapshot.term}",
+            )
+        self._snapshot_found = True
+        if self._term_at_snapshot != record.term:
+            # The snapshot came from the leader and replaced a conflicting log.
+            self._terms.clear()
+            self.encoded.clear()
+            self._term_at_snapshot = record.term
+
+
+def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
+    """Return an entry's type, term, index and data length, or None if protobuf has to decode it.
+
+    A log can have a hundred thousand entries before the snapshot at which it is opened. Only their indexes
+    matter, but protobuf would decode them in full. This function handles only the form that etcd writes:
+    type, term, index and data in that order, omitting empty data and (since 3.7) the type of a normal entry.
+    """
+    try:
+        kind, offset = (body[1], 2) if body[0] == _TAG_TYPE else (0, 0)
+        if kind > _TYPE_MAX or body[offset] != _TAG_TERM:
+            return None
+        term, offset = decode_varint(body, offset + 1)
+        if body[offset] != _TAG_INDEX:
+            return None
+        index, offset = decode_varint(body, offset + 1)
+        data_bytes = 0
+        if offset != len(body):
+            if body[offset] != _TAG_DATA:
+                return None
+            data_bytes, offset = decode_varint(body, offset + 1)
+    except (ValueError, IndexError):
+        return None
+    if min(term, index, data_bytes) < 0 or offset + data_bytes != len(body):
+        return None  # a number of 2**63 or more, or extra fields after the data
+    return kind, term, index, data_bytes
+
+
+def _decode(kind: type[_Message], path: Path, offset: int, body: bytes) -> _Message:
+    try:
+        return kind.FromString(body)
+    except DecodeError as error:
+        raise CorruptRecord(path, offset, f"not a {kind.DESCRIPTOR.full_name}: {error}") from error
+
+
+def _decode_snapshot(path: Path, offset: int, body: bytes) -> SnapshotRecord:
+    message = _decode(wal_pb2.Snapshot, path, offset, body)
+    if not message.HasField("index") or not message.HasField("term"):
+        raise CorruptRecord(path, offset, "a snapshot record without index or term")
+    conf_state = message.conf_state.SerializeToString() if message.HasField("conf_state") else None
+    return SnapshotRecord(message.index, message.term, conf_state)
+
+
+def read_snapshot_records(files: Files, directory: Path) -> list[SnapshotRecord]:
+    """Return the committed snapshots at which the log may be opened, oldest first."""
+    snapshots: list[SnapshotRecord] = []
+    commit = 0
+    crc: int | None = None
+    names = contiguous_end(list_segments(files, directory))
+    for name in names:
+        path = directory / str(name)
+        scan = SegmentScan(path, files.read(path), crc, newest=name == names[-1])
+        for offset, kind, body in scan:
+            if kind is RecordKind.SNAPSHOT:
+                snapshots.append(_decode_snapshot(path, offset, body))
+            elif kind is RecordKind.STATE:
+                commit = _decode(raft_pb2.HardState, path, offset, body).commit
+        crc = scan.crc
+    return [snapshot for snapshot in snapshots if snapshot.index <= commit]

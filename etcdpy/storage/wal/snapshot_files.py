@@ -1,0 +1,139 @@
+"""Raft snapshot files `<term>-<index>.snap`: save, find the newest valid one, purge. Each has a CRC-32C.
+
+A file is written under a name that starts with `tmp`, then fsynced and renamed, so a `.snap` file is always
+complete. A snapshot is used only if the log has a record of it, which is written after the file. A damaged
+file is renamed to `*.broken`, and the previous snapshot is used instead if the log still reaches back to it.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from time import perf_counter
+from typing import TYPE_CHECKING, Final
+
+from google.protobuf.message import DecodeError
+from google_crc32c import extend
+
+from etcdpy.proto import raft_pb2, snap_pb2
+from etcdpy.storage.wal.errors import CorruptSnapshot, SnapshotFailed
+from etcdpy.storage.wal.files import Files, RealFiles, write_all
+from etcdpy.storage.wal.metrics import SnapshotFilesMetrics
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from etcdpy.storage.wal.recovery import SnapshotRecord
+
+__all__ = ["SnapshotFiles", "decode_snapshot", "encode_snapshot"]
+
+_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
+
+
+class SnapshotFiles:
+    """The `.snap` files of one directory."""
+
+    def __init__(self, directory: Path, *, files: Files | None = None) -> None:
+        self.directory = directory
+        self.metrics = SnapshotFilesMetrics()
+        self._files = files or RealFiles()
+
+    def save(self, snapshot: raft_pb2.Snapshot) -> Path:
+        """Write a snapshot file and fsync it.
+
+        Raises:
+            SnapshotFailed: the file cannot be written.
+        """
+        assert snapshot.metadata.index > 0, "a snapshot of nothing"
+        path = self.directory / f"{snapshot.metadata.term:016x}-{snapshot.metadata.index:016x}.snap"
+        started = perf_counter()
+        data = encode_snapshot(snapshot)
+        self.metrics.encodes_s.observe(perf_counter() - started)
+        try:
+            self._write(path, data)
+        except OSError as error:
+            raise SnapshotFailed(path, error) from error
+        self.metrics.saves_s.observe(perf_counter() - started)
+        return path
+
+    def _write(self, path: Path, data: bytes) -> None:
+        files, staging = self._files, path.with_name("tmp." + path.name)
+        files.make_directory(self.directory)
+        descriptor = files.open(staging, create=True)
+        try:
+            files.truncate(descriptor, 0)
+            write_all(files, descriptor, data, 0)
+            written = perf_counter()
+            files.fdatasync(descriptor)
+            self.metrics.syncs_s.observe(perf_counter() - written)
+        except OSError:
+            with suppress(OSError):
+                files.remove(staging)
+            raise
+        finally:
+            files.close(descriptor)
+        files.rename(staging, path)
+        files.sync_directory(self.directory)
+
+    def newest(self, records: Iterable[SnapshotRecord]) -> raft_pb2.Snapshot | None:
+        """Return the newest valid snapshot that matches one of the log's snapshot `records`."""
+        wanted = {(record.term, record.index) for record in records}
+        for snapshot in self.valid_snapshots():
+            if (snapshot.metadata.term, snapshot.metadata.index) in wanted:
+                return snapshot
+        return None
+
+    def valid_snapshots(self) -> Iterator[raft_pb2.Snapshot]:
+        """Yield the valid snapshots, newest first. Damaged files are renamed to `.broken`."""
+        for name, term, index in reversed(self._list()):
+            path = self.directory / name
+            try:
+                snapshot = decode_snapshot(path, self._files.read(path))
+                if (snapshot.metadata.term, snapshot.metadata.index) != (term, index):
+                    raise CorruptSnapshot(path, "the term or index does not match the file name")
+            except CorruptSnapshot:
+                self._files.rename(path, path.with_name(name + ".broken"))
+            else:
+                yield snapshot
+
+    def purge(self, keep: int) -> None:
+        """Remove all but the newest `keep` files. 0 keeps all."""
+        names = [name for name, _, _ in self._list()]
+        for name in names[: max(len(names) - keep, 0)] if keep else ():
+            self._files.remove(self.directory / name)
+
+    def remove_temporary_files(self) -> None:
+        """Remove files left by interrupted saves. Call this at startup, before any save."""
+        for name in self._files.list_directory(self.directory):
+            if name.startswith("tmp"):
+                self._files.remove(self.directory / name)
+
+    def _list(self) -> list[tuple[str, int, int]]:
+        """Return name, term and index of the files, oldest first."""
+        matches = (_NAME.fullmatch(name) for name in self._files.list_directory(self.directory))
+        return sorted((match[0], int(match[1], 16), int(match[2], 16)) for match in matches if match)
+
+
+def encode_snapshot(snapshot: raft_pb2.Snapshot) -> bytes:
+    """Encode the content of a snapshot file."""
+    data = snapshot.SerializeToString()
+    return snap_pb2.snapshot(crc=extend(0, data), data=data).SerializeToString()
+
+
+def decode_snapshot(path: Path, content: bytes) -> raft_pb2.Snapshot:
+    """Decode the content of a snapshot file. `path` is used in errors only."""
+    try:
+        envelope = snap_pb2.snapshot.FromString(content)
+    except DecodeError as error:
+        raise CorruptSnapshot(path, f"not a snapshot file: {error}") from error
+    if not envelope.data or not envelope.crc:
+        raise CorruptSnapshot(path, "the snapshot file is empty or has no CRC")
+    if envelope.crc != extend(0, envelope.data):
+        raise CorruptSnapshot(
+            path, f"the CRC is {envelope.crc:#010x} and should be {extend(0, envelope.data):#010x}"
+        )
+    try:
+        return raft_pb2.Snapshot.FromString(envelope.data)
+    except DecodeError as error:
+        raise CorruptSnapshot(path, f"the content is not a snapshot: {error}") from error

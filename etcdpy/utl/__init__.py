@@ -1,6 +1,0 @@
-"""The `etcdpyutl` command, which is compatible with `etcdutl` and works on the files of stopped members."""
-
-from etcdpy.systems import NEEDS_UNIX, is_unix
-
-if not is_unix():
-    raise SystemExit(NEEDS_UNIX.format("etcdpyutl"))
