@@ -23,13 +23,6 @@ if TYPE_CHECKING:
     from etcdpy.client.cluster import HashKv as HashKv
     from etcdpy.client.cluster import Member as Member
     from etcdpy.client.cluster import Status as Status
-    from etcdpy.client.discovery import AsyncRegistration as AsyncRegistration
-    from etcdpy.client.discovery import AsyncService as AsyncService
-    from etcdpy.client.discovery import Instance as Instance
-    from etcdpy.client.discovery import Registration as Registration
-    from etcdpy.client.discovery import Service as Service
-    from etcdpy.client.election import AsyncElection as AsyncElection
-    from etcdpy.client.election import Election as Election
     from etcdpy.client.errors import AuthFailed as AuthFailed
     from etcdpy.client.errors import Cancelled as Cancelled
     from etcdpy.client.errors import Closed as Closed
@@ -63,11 +56,24 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease as AsyncLease
     from etcdpy.client.lease import Lease as Lease
     from etcdpy.client.lease import TimeToLive as TimeToLive
-    from etcdpy.client.lock import AsyncLock as AsyncLock
-    from etcdpy.client.lock import Lock as Lock
-    from etcdpy.client.queue_item import AsyncQueueItem as AsyncQueueItem
-    from etcdpy.client.queue_item import QueueItem as QueueItem
-    from etcdpy.client.queue_retries import DeadLetter as DeadLetter
+    from etcdpy.client.recipes.discovery import AsyncRegistration as AsyncRegistration
+    from etcdpy.client.recipes.discovery import AsyncService as AsyncService
+    from etcdpy.client.recipes.discovery import Instance as Instance
+    from etcdpy.client.recipes.discovery import Registration as Registration
+    from etcdpy.client.recipes.discovery import Service as Service
+    from etcdpy.client.recipes.election import AsyncElection as AsyncElection
+    from etcdpy.client.recipes.election import Election as Election
+    from etcdpy.client.recipes.lock import AsyncLock as AsyncLock
+    from etcdpy.client.recipes.lock import Lock as Lock
+    from etcdpy.client.recipes.queue_item import AsyncQueueItem as AsyncQueueItem
+    from etcdpy.client.recipes.queue_item import QueueItem as QueueItem
+    from etcdpy.client.recipes.queue_retries import DeadLetter as DeadLetter
+    from etcdpy.client.recipes.semaphore import AsyncSemaphore as AsyncSemaphore
+    from etcdpy.client.recipes.semaphore import Semaphore as Semaphore
+    from etcdpy.client.recipes.transaction import AsyncTransaction as AsyncTransaction
+    from etcdpy.client.recipes.transaction import Transaction as Transaction
+    from etcdpy.client.recipes.work_queue import AsyncWorkQueue as AsyncWorkQueue
+    from etcdpy.client.recipes.work_queue import WorkQueue as WorkQueue
     from etcdpy.client.results import Batch as Batch
     from etcdpy.client.results import DeleteResult as DeleteResult
     from etcdpy.client.results import Event as Event
@@ -76,32 +82,26 @@ if TYPE_CHECKING:
     from etcdpy.client.results import KeyValue as KeyValue
     from etcdpy.client.results import PutResult as PutResult
     from etcdpy.client.results import TxnResult as TxnResult
-    from etcdpy.client.semaphore import AsyncSemaphore as AsyncSemaphore
-    from etcdpy.client.semaphore import Semaphore as Semaphore
     from etcdpy.client.settings import BadEndpoint as BadEndpoint
     from etcdpy.client.settings import Settings as Settings
     from etcdpy.client.settings import Tls as Tls
-    from etcdpy.client.srv import srv_endpoints as srv_endpoints
-    from etcdpy.client.transaction import AsyncTransaction as AsyncTransaction
-    from etcdpy.client.transaction import Transaction as Transaction
+    from etcdpy.client.transport.srv import srv_endpoints as srv_endpoints
     from etcdpy.client.view import AsyncView as AsyncView
     from etcdpy.client.view import View as View
-    from etcdpy.client.view_changes import AsyncChanges as AsyncChanges
-    from etcdpy.client.view_changes import Change as Change
-    from etcdpy.client.view_changes import Changes as Changes
-    from etcdpy.client.view_changes import ChangeSet as ChangeSet
-    from etcdpy.client.view_snapshot import ViewSnapshot as ViewSnapshot
+    from etcdpy.client.view.changes import AsyncChanges as AsyncChanges
+    from etcdpy.client.view.changes import Change as Change
+    from etcdpy.client.view.changes import Changes as Changes
+    from etcdpy.client.view.changes import ChangeSet as ChangeSet
+    from etcdpy.client.view.snapshot import ViewSnapshot as ViewSnapshot
     from etcdpy.client.watch import AsyncWatch as AsyncWatch
     from etcdpy.client.watch import Watch as Watch
-    from etcdpy.client.work_queue import AsyncWorkQueue as AsyncWorkQueue
-    from etcdpy.client.work_queue import WorkQueue as WorkQueue
 
 _NAMES: Final = {
     "auth": "AuthStatus Permission",
     "client": "AsyncClient Client",
     "cluster": "Alarm HashKv Member Status",
-    "discovery": "AsyncRegistration AsyncService Instance Registration Service",
-    "election": "AsyncElection Election",
+    "recipes.discovery": "AsyncRegistration AsyncService Instance Registration Service",
+    "recipes.election": "AsyncElection Election",
     "errors": (
         "AuthFailed Cancelled Closed CompactedError Conflict DataLoss DeadlineExceeded EtcdError "
         "FailedPrecondition ForkError FutureRevision InvalidArgument LeaseExists LeaseNotFound NoLeader "
@@ -110,19 +110,19 @@ _NAMES: Final = {
     ),
     "keys": "KeyRange between from_key prefix",
     "lease": "AsyncLease Lease TimeToLive",
-    "lock": "AsyncLock Lock",
-    "queue_item": "AsyncQueueItem QueueItem",
-    "queue_retries": "DeadLetter",
-    "semaphore": "AsyncSemaphore Semaphore",
+    "recipes.lock": "AsyncLock Lock",
+    "recipes.queue_item": "AsyncQueueItem QueueItem",
+    "recipes.queue_retries": "DeadLetter",
+    "recipes.semaphore": "AsyncSemaphore Semaphore",
     "settings": "BadEndpoint Settings Tls",
     "srv": "srv_endpoints",
-    "transaction": "AsyncTransaction Transaction",
+    "recipes.transaction": "AsyncTransaction Transaction",
     "results": "Batch DeleteResult Event GetResult Header KeyValue PutResult TxnResult",
     "view": "AsyncView View",
-    "view_changes": "AsyncChanges Change ChangeSet Changes",
-    "view_snapshot": "ViewSnapshot",
+    "view.changes": "AsyncChanges Change ChangeSet Changes",
+    "view.snapshot": "ViewSnapshot",
     "watch": "AsyncWatch Watch",
-    "work_queue": "AsyncWorkQueue WorkQueue",
+    "recipes.work_queue": "AsyncWorkQueue WorkQueue",
 }
 # Submodules that are part of the public API.
 _MODULES: Final = ("compare", "op")

@@ -8,9 +8,9 @@ import inspect
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from etcdpy.client.arguments import checked_timeout
-from etcdpy.client.caller import DEFAULT, Caller, Timeout
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
+from etcdpy.client.transport.caller import DEFAULT, Caller, Timeout
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

@@ -5,21 +5,21 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from etcdpy.client.async_transport import AsyncTransport
 from etcdpy.client.auth import AuthCalls
-from etcdpy.client.caller import Caller
 from etcdpy.client.cluster import ClusterCalls
-from etcdpy.client.election import AsyncElection, Election
 from etcdpy.client.kv import KvCalls
 from etcdpy.client.lease_stream import LeaseStream
-from etcdpy.client.lock import AsyncLock, Lock
+from etcdpy.client.recipes.election import AsyncElection, Election
+from etcdpy.client.recipes.lock import AsyncLock, Lock
+from etcdpy.client.recipes.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
+from etcdpy.client.recipes.waiting_line import LineCalls
 from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, parse_endpoints
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync
-from etcdpy.client.sync_transport import SyncTransport
-from etcdpy.client.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
+from etcdpy.client.transport.async_transport import AsyncTransport
+from etcdpy.client.transport.caller import Caller
+from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
-from etcdpy.client.waiting_line import LineCalls
-from etcdpy.client.watch_stream import WatchStream
+from etcdpy.client.watch.stream import WatchStream
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.semaphore import AsyncSemaphore, Semaphore
+    from etcdpy.client.recipes.semaphore import AsyncSemaphore, Semaphore
+    from etcdpy.client.recipes.work_queue import AsyncWorkQueue, WorkQueue
     from etcdpy.client.settings import SettingsArguments
-    from etcdpy.client.work_queue import AsyncWorkQueue, WorkQueue
 
 T = TypeVar("T")
 LOCK_TTL_S: Final = 15
@@ -64,7 +64,7 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         self._watch_stream = WatchStream(caller)
         self._lease_stream = LeaseStream(caller)
         if caller.settings.follow_members is not None:
-            from etcdpy.client.member_follower import MemberFollower
+            from etcdpy.client.transport.member_follower import MemberFollower
 
             caller.transport.on_channel = MemberFollower(caller, caller.settings.follow_members).start
 
@@ -130,7 +130,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
             ttl: seconds after which others can acquire the permit if this client has died.
             lease: hold the permit with this lease; a lease can hold several permits.
         """
-        from etcdpy.client.semaphore import Semaphore
+        from etcdpy.client.recipes.semaphore import Semaphore
 
         return Semaphore(self, name, limit, ttl, lease)
 
@@ -153,7 +153,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
                 Deliveries count only if their worker sets `retry_delay` or `max_deliveries`.
         """
-        from etcdpy.client.work_queue import WorkQueue
+        from etcdpy.client.recipes.work_queue import WorkQueue
 
         return WorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
@@ -248,7 +248,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
             ttl: seconds after which others can acquire the permit if this client has died.
             lease: hold the permit with this lease; a lease can hold several permits.
         """
-        from etcdpy.client.semaphore import AsyncSemaphore
+        from etcdpy.client.recipes.semaphore import AsyncSemaphore
 
         return AsyncSemaphore(self, name, limit, ttl, lease)
 
@@ -271,7 +271,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
                 Deliveries count only if their worker sets `retry_delay` or `max_deliveries`.
         """
-        from etcdpy.client.work_queue import AsyncWorkQueue
+        from etcdpy.client.recipes.work_queue import AsyncWorkQueue
 
         return AsyncWorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 

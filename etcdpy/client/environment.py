@@ -99,7 +99,7 @@ def _read_endpoints() -> tuple[str, ...]:
     domain = _text("discovery-srv")
     if not domain:
         return _parse("endpoints", _parse_endpoints, ())
-    from etcdpy.client.srv import srv_endpoints
+    from etcdpy.client.transport.srv import srv_endpoints
 
     https_only = not _parse("insecure-discovery", parse_bool, True)
     return srv_endpoints(domain, name=_text("discovery-srv-name"), https_only=https_only)

@@ -14,8 +14,8 @@ from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import Key, KeyRange, Keys, bounds
 from etcdpy.client.results import KeyValue, PutResult, key_value
-from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
+from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

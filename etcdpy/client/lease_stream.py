@@ -23,16 +23,16 @@ import grpc
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, ForkError, LeaseNotFound
-from etcdpy.client.persistent_stream import PersistentStream
+from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.foundation.systems import BOOT_CLOCK
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.client.caller import Caller
+    from etcdpy.client.recipes.waiting_line import Claim, LineEntry
     from etcdpy.client.transport import Condition
-    from etcdpy.client.waiting_line import Claim, LineEntry
+    from etcdpy.client.transport.caller import Caller
 
 RENEWALS_PER_TTL: Final = 3
 # Maximum length of one wait for a time on `clock`, because timers stop while the machine is suspended.

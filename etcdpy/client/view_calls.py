@@ -10,8 +10,8 @@ from etcdpy.client.sync_async import PendingResource, run_sync
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.client.discovery import AsyncRegistration, AsyncService, Registration, Service
     from etcdpy.client.keys import Key, Keys
+    from etcdpy.client.recipes.discovery import AsyncRegistration, AsyncService, Registration, Service
     from etcdpy.client.view import AsyncView, View
 
 T = TypeVar("T")
@@ -84,7 +84,7 @@ class SyncViewCalls(LeaseCalls):
         Raises:
             EtcdError: as for `view`.
         """
-        from etcdpy.client.discovery import Service
+        from etcdpy.client.recipes.discovery import Service
 
         return run_sync(Service(self, service)._open())
 
@@ -110,7 +110,7 @@ class SyncViewCalls(LeaseCalls):
             PermissionDenied: the user may not read and write the key.
             EtcdError: the key could not be written within the client's timeout.
         """
-        from etcdpy.client.discovery import Registration
+        from etcdpy.client.recipes.discovery import Registration
 
         return run_sync(Registration(self, service, address, metadata, name, ttl)._open())
 
@@ -164,7 +164,7 @@ class AsyncViewCalls(LeaseCalls):
 
     def discover(self, service: Key) -> PendingResource[AsyncService]:
         """Return a view of the instances of a service; see `Client.discover`."""
-        from etcdpy.client.discovery import AsyncService
+        from etcdpy.client.recipes.discovery import AsyncService
 
         return PendingResource(AsyncService(self, service)._open())
 
@@ -178,6 +178,6 @@ class AsyncViewCalls(LeaseCalls):
         ttl: int = REGISTRATION_TTL_S,
     ) -> PendingResource[AsyncRegistration]:
         """Register an address of a service, and keep it registered; see `Client.register`."""
-        from etcdpy.client.discovery import AsyncRegistration
+        from etcdpy.client.recipes.discovery import AsyncRegistration
 
         return PendingResource(AsyncRegistration(self, service, address, metadata, name, ttl)._open())

@@ -30,7 +30,7 @@ MOVED: Final[Mapping[str, str]] = {
 # the name of an adapter in the `_ADAPTERS` module.
 ALIASES: Final[Mapping[str, Mapping[str, str | tuple[str, str]]]] = {
     "etcdpy.client.errors": {"error_of": "error_from_status", "error_of_rpc": "error_from_rpc"},
-    "etcdpy.client.lock_queue": {"QueueCalls": "LineCalls"},
+    "etcdpy.client.recipes.lock_queue": {"QueueCalls": "LineCalls"},
     "etcdpy.client.rpcs": {"DownRpc": "ServerStreamRpc", "DuplexRpc": "BidirectionalRpc"},
     "etcdpy.config.settings": {"Config.cluster_of_one": "default_initial_cluster"},
     "etcdpy.embed": {"StartRefused": "StartFailed", "Server.front": "api"},

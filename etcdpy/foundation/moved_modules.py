@@ -33,6 +33,17 @@ MOVED: Final = {
     **_into("proto", "wire"),
     **_into("foundation", "compilation deprecated durations escaping fsync interruption memory metrics"),
     **_into("foundation", "redaction systems text_input"),
+    **_into("transport", "async_transport caller forks member_follower persistent_stream", "etcdpy.client"),
+    **_into("transport", "retry routes srv sync_transport token_cache", "etcdpy.client"),
+    **_into("recipes", "discovery election lock lock_queue queue_item queue_keys", "etcdpy.client"),
+    **_into("recipes", "queue_retries semaphore transaction unique_entry", "etcdpy.client"),
+    **_into("recipes", "waiting_line work_queue", "etcdpy.client"),
+    "etcdpy.client.view_arguments": "etcdpy.client.view.arguments",
+    "etcdpy.client.view_changes": "etcdpy.client.view.changes",
+    "etcdpy.client.view_follower": "etcdpy.client.view.follower",
+    "etcdpy.client.view_session": "etcdpy.client.view.session",
+    "etcdpy.client.view_snapshot": "etcdpy.client.view.snapshot",
+    "etcdpy.client.watch_stream": "etcdpy.client.watch.stream",
 }
 
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, lease_stream, prefix, retry
+from etcdpy.client import AsyncClient, Client, lease_stream, prefix
+from etcdpy.client.transport import retry
 from tests.client.blocking_adapter import BlockingAdapter
 from tests.client.intermediaries import LIMITS, PROXIES, VIA, ServersVia, instrument_grpc
 from tests.client.lease_clock import LeaseClock

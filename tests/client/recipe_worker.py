@@ -16,10 +16,10 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from etcdpy.client import AsyncClient, Client, EtcdError, compare, op
-from etcdpy.client.queue_item import BaseQueueItem
-from etcdpy.client.queue_keys import QueueKeys
+from etcdpy.client.recipes.queue_item import BaseQueueItem
+from etcdpy.client.recipes.queue_keys import QueueKeys
+from etcdpy.client.recipes.waiting_line import LineEntry
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.waiting_line import LineEntry
 from tests.client.faults import CALL_TIMEOUT_S, TTL_S
 
 RNG = random.Random()

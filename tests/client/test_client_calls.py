@@ -101,7 +101,7 @@ def test_a_pause_beyond_the_deadline_keeps_the_cause(monkeypatch: pytest.MonkeyP
     async def oversleep(seconds: float) -> None:
         now[0] += 3600
 
-    monkeypatch.setattr("etcdpy.client.caller.time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr("etcdpy.client.transport.caller.time", SimpleNamespace(monotonic=lambda: now[0]))
     with Client(UNREACHABLE) as client:
         monkeypatch.setattr(client._caller.transport, "sleep", oversleep)
         sent = []

@@ -12,8 +12,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, sync_transport
-from etcdpy.client.async_transport import AsyncCondition, AsyncStream
+from etcdpy.client import AsyncClient, Client
+from etcdpy.client.transport import sync_transport
+from etcdpy.client.transport.async_transport import AsyncCondition, AsyncStream
 from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:

@@ -15,9 +15,9 @@ from etcdpy.client import (
     Settings,
     Tls,
     Unavailable,
-    srv,
     srv_endpoints,
 )
+from etcdpy.client.transport import srv
 from etcdpy.net.srv_records import BlockingResolver
 from tests.support.dns_server import dns_server
 from tests.support.pki import Authority

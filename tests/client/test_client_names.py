@@ -66,7 +66,7 @@ def test_etcdpyctl_loads_only_the_modules_it_needs() -> None:
     arguments = ["get", "k", "--endpoints=127.0.0.1:1", "--command-timeout=0.1s"]
     code = f"from etcdpy.commands.ctl.main import main; main({arguments})"
     loaded = loaded_by(code)
-    assert "etcdpy.client.sync_transport" in loaded
+    assert "etcdpy.client.transport.sync_transport" in loaded
     assert not loaded & {
         f"etcdpy.client.{name}"
         for name in ("client", "op", "waiting_line", "lease", "watch", "async_transport")

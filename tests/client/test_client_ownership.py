@@ -22,14 +22,13 @@ from etcdpy.client import (
     ResourceExhausted,
     Settings,
     Unavailable,
-    async_transport,
-    lock_queue,
     op,
     prefix,
     rpcs,
-    waiting_line,
 )
+from etcdpy.client.recipes import lock_queue, waiting_line
 from etcdpy.client.sync_async import run_sync
+from etcdpy.client.transport import async_transport
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually, wait_until
 

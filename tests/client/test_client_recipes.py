@@ -22,7 +22,7 @@ from etcdpy.client import (
     prefix,
     rpcs,
 )
-from etcdpy.client import transaction as transactions
+from etcdpy.client.recipes import transaction as transactions
 from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:

@@ -19,12 +19,11 @@ from etcdpy.client import (
     EtcdError,
     NoLeader,
     Unauthenticated,
-    caller,
     compare,
     op,
-    retry,
     rpcs,
 )
+from etcdpy.client.transport import caller, retry
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually, wait_until
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, Instance, discovery, prefix, view_session
+from etcdpy.client import AsyncClient, Client, Instance, prefix
+from etcdpy.client.recipes import discovery
+from etcdpy.client.view import session as view_session
 from tests.support.waiting import eventually
 
 WAIT_S = 30

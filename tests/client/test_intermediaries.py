@@ -15,8 +15,8 @@ import pytest
 
 from etcdpy.client import NoLeader, PermissionDenied, op, prefix
 from etcdpy.client.errors import error_from_status
-from etcdpy.client.retry import is_stream_interrupted
-from etcdpy.client.watch_stream import error_from_reason
+from etcdpy.client.transport.retry import is_stream_interrupted
+from etcdpy.client.watch.stream import error_from_reason
 from tests.support.groups import needs
 from tests.support.proxies import GrpcProxy
 

@@ -8,7 +8,8 @@ import contextlib
 import grpc
 import pytest
 
-from etcdpy.client import EtcdError, Settings, Unavailable, lock_queue, prefix, rpcs
+from etcdpy.client import EtcdError, Settings, Unavailable, prefix, rpcs
+from etcdpy.client.recipes import lock_queue
 from etcdpy.commands.proxy.grpc import members
 from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 from etcdpy.config.logs.logger import Logger

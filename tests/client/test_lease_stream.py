@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.client import DeadlineExceeded, Lease, Settings, lease_stream
-from etcdpy.client.caller import Caller
 from etcdpy.client.lease_stream import LeaseStream
-from etcdpy.client.sync_transport import SyncTransport
+from etcdpy.client.transport.caller import Caller
+from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.proto import rpc_pb2 as pb
 
 TTL_S = 600

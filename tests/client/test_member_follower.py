@@ -9,10 +9,10 @@ import grpc
 import pytest
 
 from etcdpy.client import AsyncClient, Client, NotSent, Settings, Tls
-from etcdpy.client.caller import Caller
-from etcdpy.client.member_follower import MemberFollower
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.sync_transport import SyncTransport
+from etcdpy.client.transport.caller import Caller
+from etcdpy.client.transport.member_follower import MemberFollower
+from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually, wait_until
 

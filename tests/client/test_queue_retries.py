@@ -11,21 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.client import (
-    Client,
-    Closed,
-    DeadLetter,
-    EtcdError,
-    ResourceExhausted,
-    Settings,
-    prefix,
-    queue_item,
-    rpcs,
-    waiting_line,
-    work_queue,
-)
-from etcdpy.client.queue_keys import QueueKeys
-from etcdpy.client.queue_retries import RetryPolicy
+from etcdpy.client import Client, Closed, DeadLetter, EtcdError, ResourceExhausted, Settings, prefix, rpcs
+from etcdpy.client.recipes import queue_item, waiting_line, work_queue
+from etcdpy.client.recipes.queue_keys import QueueKeys
+from etcdpy.client.recipes.queue_retries import RetryPolicy
 from tests.client.test_work_queue import (
     TIMEOUT_S,
     TTL_S,

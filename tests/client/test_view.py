@@ -21,10 +21,10 @@ from etcdpy.client import (
     between,
     op,
     prefix,
-    view_changes,
-    view_follower,
-    view_session,
 )
+from etcdpy.client.view import changes as view_changes
+from etcdpy.client.view import follower as view_follower
+from etcdpy.client.view import session as view_session
 from etcdpy.testing.ports import free_ports
 from tests.client.loop_thread import unwrapped
 from tests.support.waiting import eventually
@@ -291,7 +291,7 @@ def test_last_good_value_is_kept_until_the_key_is_deleted(client):
 
 
 def test_last_good_value_may_arrive_together_with_the_typo(blocking, monkeypatch):
-    monkeypatch.setattr("etcdpy.client.view_session.LAG_S_MAX", WAIT_S)
+    monkeypatch.setattr("etcdpy.client.view.session.LAG_S_MAX", WAIT_S)
     with blocking.view("k", decode=int, keep_last_good=True) as view:
         stream = view._follower._session.stream
         deliver, held = stream._deliver, []

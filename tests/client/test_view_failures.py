@@ -10,20 +10,12 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.client import (
-    Client,
-    EtcdError,
-    PermissionDenied,
-    Settings,
-    Tls,
-    discovery,
-    op,
-    prefix,
-    view_follower,
-    view_session,
-)
+from etcdpy.client import Client, EtcdError, PermissionDenied, Settings, Tls, op, prefix
+from etcdpy.client.recipes import discovery
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.watch_stream import ReceivedBatch, Stage
+from etcdpy.client.view import follower as view_follower
+from etcdpy.client.view import session as view_session
+from etcdpy.client.watch.stream import ReceivedBatch, Stage
 from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers

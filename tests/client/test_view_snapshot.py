@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.client.view_snapshot import Entry, differences, next_snapshot, snapshot_of
+from etcdpy.client.view.snapshot import Entry, differences, next_snapshot, snapshot_of
 from tests.support.groups import examples
 
 KEYS = [b"%02d" % number for number in range(20)]

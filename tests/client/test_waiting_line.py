@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from etcdpy.client import Closed, DeadlineExceeded, Unavailable, prefix, rpcs, waiting_line
+from etcdpy.client import Closed, DeadlineExceeded, Unavailable, prefix, rpcs
+from etcdpy.client.recipes import waiting_line
 from tests.support.waiting import eventually, wait_until
 
 TTL_S = 600

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdpy.client import Client, CompactedError, PermissionDenied, Settings, WatchEnded
-from etcdpy.client.caller import Caller
-from etcdpy.client.sync_transport import SyncTransport
-from etcdpy.client.watch_stream import Stage, WatchState, WatchStream, error_from_reason
+from etcdpy.client.transport.caller import Caller
+from etcdpy.client.transport.sync_transport import SyncTransport
+from etcdpy.client.watch.stream import Stage, WatchState, WatchStream, error_from_reason
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 

@@ -17,13 +17,13 @@ from etcdpy.client import (
     InvalidArgument,
     NotHeld,
     Unavailable,
-    async_transport,
     compare,
     op,
     prefix,
     rpcs,
-    waiting_line,
 )
+from etcdpy.client.recipes import waiting_line
+from etcdpy.client.transport import async_transport
 from tests.support.groups import sized
 from tests.support.waiting import eventually
 

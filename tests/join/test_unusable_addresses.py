@@ -8,7 +8,7 @@ import pytest
 
 from etcdpy.api.peer.initial_cluster import resolve_url
 from etcdpy.client import Client, EtcdError
-from etcdpy.client.routes import TunneledTls
+from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.commands import cli
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.srv_records import DnsResolver, LookupFailed

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.client import Client, errors, results, rpcs, waiting_line
+from etcdpy.client import Client, errors, results, rpcs
+from etcdpy.client.recipes import waiting_line
 from etcdpy.commands.commandline.completion import SHELLS
 from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl.main import main as etcdpyutl
@@ -49,7 +50,7 @@ def warns(advice: str) -> Iterator[None]:
     [
         ("etcdpy.client.errors", "error_of", errors.error_from_status),
         ("etcdpy.client.errors", "error_of_rpc", errors.error_from_rpc),
-        ("etcdpy.client.lock_queue", "QueueCalls", waiting_line.LineCalls),
+        ("etcdpy.client.recipes.lock_queue", "QueueCalls", waiting_line.LineCalls),
         ("etcdpy.client.rpcs", "DownRpc", rpcs.ServerStreamRpc),
         ("etcdpy.client.rpcs", "DuplexRpc", rpcs.BidirectionalRpc),
         ("etcdpy.client.values", "KeyValue", results.KeyValue),

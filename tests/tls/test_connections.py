@@ -14,8 +14,8 @@ import pytest
 
 from etcdpy.client import AsyncClient, Client, DeadlineExceeded, NotSent, Tls, Unavailable
 from etcdpy.client.etcdctl_settings import TlsOptions
-from etcdpy.client.routes import Routes
 from etcdpy.client.settings import Endpoint, Settings
+from etcdpy.client.transport.routes import Routes
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.client import load_tls
 from etcdpy.net.tls.contexts import ReloadingContext
@@ -59,7 +59,7 @@ def server(shared_server):
 @pytest.fixture
 def blocking(monkeypatch):
     """Return a function that waits for the result of a call of either client."""
-    monkeypatch.setattr("etcdpy.client.routes.CHECK_INTERVAL_S", 0.01)
+    monkeypatch.setattr("etcdpy.client.transport.routes.CHECK_INTERVAL_S", 0.01)
     with asyncio.Runner() as runner:
 
         async def wait(result):

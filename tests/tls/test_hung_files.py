@@ -6,8 +6,8 @@ import ssl
 
 import pytest
 
-from etcdpy.client.routes import Routes, WatchedTls
 from etcdpy.client.settings import Settings
+from etcdpy.client.transport.routes import Routes, WatchedTls
 from etcdpy.net.tls import watched_files
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import BadTls, Setup

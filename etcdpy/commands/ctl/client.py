@@ -45,11 +45,11 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdpy.client.caller import Caller
     from etcdpy.client.errors import EtcdError
     from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Settings, Tls
-    from etcdpy.client.sync_transport import SyncTransport
+    from etcdpy.client.transport.caller import Caller
+    from etcdpy.client.transport.sync_transport import SyncTransport
     from etcdpy.commands.commandline.parser import Value
 
     Request = TypeVar("Request", bound=Message)
@@ -80,8 +80,8 @@ class CommandClient:
     """
 
     def __init__(self, options: Options, settings: Settings, printer: Printer) -> None:
-        from etcdpy.client.caller import Caller
-        from etcdpy.client.sync_transport import SyncTransport
+        from etcdpy.client.transport.caller import Caller
+        from etcdpy.client.transport.sync_transport import SyncTransport
 
         self.options = options
         self.settings = settings
@@ -285,7 +285,7 @@ def read_endpoints(options: Options) -> tuple[str, ...]:
     if not domain:
         return options.texts("endpoints")
     from etcdpy.client.errors import Unavailable
-    from etcdpy.client.srv import find_urls
+    from etcdpy.client.transport.srv import find_urls
 
     try:
         found = find_urls(

@@ -14,12 +14,12 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.election import Election
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.lease_stream import LeaseStream
+from etcdpy.client.recipes.election import Election
+from etcdpy.client.recipes.waiting_line import LineCalls
 from etcdpy.client.sync_async import SyncMixin, iterate_sync
-from etcdpy.client.waiting_line import LineCalls
-from etcdpy.client.watch_stream import WatchStream
+from etcdpy.client.watch.stream import WatchStream
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client

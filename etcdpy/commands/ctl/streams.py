@@ -15,8 +15,8 @@ import grpc
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, error_from_rpc
 from etcdpy.client.lease_stream import LeaseStream, clock
-from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import iterate_sync, run_sync
+from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.commands.commandline.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.commands.ctl.client import go_error_text
 from etcdpy.proto import rpc_pb2 as pb

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.port.listeners import port_limits
-from etcdpy.client.routes import TunneledTls, WatchedTls
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
+from etcdpy.client.transport.routes import TunneledTls, WatchedTls
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Command, Flag, Seconds
 from etcdpy.commands.proxy import command, endpoints

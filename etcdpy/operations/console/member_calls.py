@@ -21,7 +21,7 @@ from etcdpy.net.http1.responses import JSON
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.client import Tls
-    from etcdpy.client.async_transport import AsyncTransport
+    from etcdpy.client.transport.async_transport import AsyncTransport
     from etcdpy.config.settings import Config
 
 # Maps JSON gateway paths to RPC names in `etcdpy.client.rpcs`.
@@ -66,7 +66,7 @@ class MemberCalls:
         urls = next((one.clientURLs for one in self._member.member_list() if str(one.ID) == member_id), None)
         if urls is None:
             raise RpcError(Code.NOT_FOUND, "etcdserver: member not found")
-        await asyncio.to_thread(import_module, "etcdpy.client.async_transport")
+        await asyncio.to_thread(import_module, "etcdpy.client.transport.async_transport")
         reason = "the member has not published its client URLs"
         for url in urls:
             begin = time.perf_counter()
@@ -110,7 +110,7 @@ class MemberCalls:
 
     def _transport(self, url: str) -> AsyncTransport:
         from etcdpy.client import Settings
-        from etcdpy.client.async_transport import AsyncTransport
+        from etcdpy.client.transport.async_transport import AsyncTransport
 
         if url not in self._transports:
             tls = client_tls(self._config)
@@ -120,7 +120,7 @@ class MemberCalls:
 
 def client_tls(config: Config) -> Tls:
     """Return the TLS settings that this member uses to connect to other members' client ports."""
-    from etcdpy.client.routes import TunneledTls
+    from etcdpy.client.transport.routes import TunneledTls
 
     return TunneledTls(
         # --trusted-ca-file is set only if clients need certificates, so fall back to the peer CA.

@@ -6,7 +6,7 @@ import datetime
 import ssl
 from typing import TYPE_CHECKING
 
-from etcdpy.client.routes import TunneledTls
+from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.net.tls import der, openssl
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import check_validity

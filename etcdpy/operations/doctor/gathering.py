@@ -7,7 +7,6 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client.caller import Caller
 from etcdpy.client.errors import (
     TEXT_INVALID_TOKEN,
     TEXT_OLD_AUTH_REVISION,
@@ -19,7 +18,8 @@ from etcdpy.client.errors import (
 )
 from etcdpy.client.settings import BadEndpoint
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.sync_transport import SyncTransport
+from etcdpy.client.transport.caller import Caller
+from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, Failure

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 import grpc
 
 from etcdpy.client import rpcs
-from etcdpy.client.caller import Caller
 from etcdpy.client.errors import (
     TEXT_INVALID_TOKEN,
     TEXT_OLD_AUTH_REVISION,
@@ -21,7 +20,8 @@ from etcdpy.client.errors import (
 )
 from etcdpy.client.settings import Endpoint
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.sync_transport import SyncTransport
+from etcdpy.client.transport.caller import Caller
+from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.operations.doctor.causes import Cause, Failure
 from etcdpy.operations.doctor.connection import diagnose
 from etcdpy.operations.doctor.metrics import parse_command_line, parse_metrics
@@ -138,7 +138,7 @@ class RemoteSource:
             return Contact(url=self.url, failure=_call_failure(error))
 
     def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Send an RPC, retrying only as `etcdpy.client.retry` allows. Raises EtcdError."""
+        """Send an RPC, retrying only as `etcdpy.client.transport.retry` allows. Raises EtcdError."""
         is_hash = isinstance(request, pb.HashKVRequest)
         timeout_s = self._access.hash_timeout_s if is_hash else self._timeout_s
         caller = self._caller.with_metadata(self._metadata(token))

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client import AsyncClient, Tls, rpcs
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, PermissionDenied, Unavailable
-from etcdpy.client.retry import is_token_refused
-from etcdpy.client.routes import TunneledTls
+from etcdpy.client.transport.retry import is_token_refused
+from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.net.http1.listening import is_wildcard

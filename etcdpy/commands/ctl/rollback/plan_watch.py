@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final, Self
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
-from etcdpy.client.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
 from etcdpy.client.sync_async import run_sync
+from etcdpy.client.transport.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
 from etcdpy.commands.ctl.streams import RETRY_SECONDS, BidirectionalStream
 from etcdpy.proto import rpc_pb2 as pb
 

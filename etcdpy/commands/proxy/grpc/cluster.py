@@ -7,14 +7,14 @@ from weakref import WeakValueDictionary
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.client import AsyncClient
-from etcdpy.client.watch_stream import WatchStream
+from etcdpy.client.watch.stream import WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.client.caller import Caller
     from etcdpy.client.errors import EtcdError
     from etcdpy.client.settings import Settings
+    from etcdpy.client.transport.caller import Caller
 
 # Metadata keys that carry an auth token. A JWT may be sent in `authorization`.
 TOKENS: Final = ("token", "authorization")

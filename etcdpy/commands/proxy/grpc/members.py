@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import prefix as keys_with_prefix
-from etcdpy.client.discovery import write_registration
 from etcdpy.client.errors import EtcdError
+from etcdpy.client.recipes.discovery import write_registration
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

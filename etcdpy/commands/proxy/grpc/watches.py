@@ -14,14 +14,14 @@ import asyncio
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.client.errors import Closed
-from etcdpy.client.watch_stream import Stage
+from etcdpy.client.watch.stream import Stage
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.client.errors import EtcdError
-    from etcdpy.client.watch_stream import ReceivedBatch, WatchStream
+    from etcdpy.client.watch.stream import ReceivedBatch, WatchStream
     from etcdpy.commands.proxy.grpc.namespace import Namespace
     from etcdpy.proto import kv_pb2 as kv
 

@@ -25,9 +25,9 @@ from etcdpy.client.errors import (
     error_from_rpc,
     error_from_status,
 )
-from etcdpy.client.retry import Attempts, Backoff, Decision
 from etcdpy.client.settings import BadEndpoint, Endpoint
-from etcdpy.client.token_cache import TokenCache
+from etcdpy.client.transport.retry import Attempts, Backoff, Decision
+from etcdpy.client.transport.token_cache import TokenCache
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import LeaseNotFound
 from etcdpy.client.keys import Key, as_bytes
-from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry
+from etcdpy.client.recipes.waiting_line import Claim, LineCalls, LineEntry
 
 if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease

@@ -30,17 +30,17 @@ from etcdpy.client.errors import (
     Unimplemented,
 )
 from etcdpy.client.keys import bounds
-from etcdpy.client.watch_stream import Stage, WatchStream
+from etcdpy.client.watch.stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from etcdpy.client.caller import Caller
     from etcdpy.client.keys import Keys
-    from etcdpy.client.retry import Backoff
     from etcdpy.client.settings import Endpoint
-    from etcdpy.client.watch_stream import ReceivedBatch, WatchState
+    from etcdpy.client.transport.caller import Caller
+    from etcdpy.client.transport.retry import Backoff
+    from etcdpy.client.watch.stream import ReceivedBatch, WatchState
 
 # The first page shows how large the values are. Later pages aim at `PAGE_BYTES`.
 FIRST_PAGE_KEYS: Final = 100

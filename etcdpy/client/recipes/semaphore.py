@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.client.recipes.unique_entry import UniqueEntry, recipe_prefix
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
-from etcdpy.client.unique_entry import UniqueEntry, recipe_prefix
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.recipes.waiting_line import LineCalls
     from etcdpy.client.results import KeyValue
-    from etcdpy.client.waiting_line import LineCalls
 
 # Twice the limit must fit into the 64-bit `limit` field of a Range request.
 _LIMIT_MAX: Final = 2**62

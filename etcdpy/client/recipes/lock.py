@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.client.lock_queue import QueueEntry
+from etcdpy.client.recipes.lock_queue import QueueEntry
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
 
 if TYPE_CHECKING:

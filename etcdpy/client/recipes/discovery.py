@@ -18,12 +18,12 @@ from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
 from etcdpy.client.keys import prefix
-from etcdpy.client.retry import PAUSE_MAX_S
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.transport.retry import PAUSE_MAX_S
 from etcdpy.client.view import AsyncView, BaseView, View
-from etcdpy.client.view_arguments import checked_name
-from etcdpy.client.view_changes import BaseChanges
-from etcdpy.client.view_follower import Follower
+from etcdpy.client.view.arguments import checked_name
+from etcdpy.client.view.changes import BaseChanges
+from etcdpy.client.view.follower import Follower
 
 if TYPE_CHECKING:
     from typing import Self

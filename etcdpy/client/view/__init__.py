@@ -9,23 +9,23 @@ from collections.abc import KeysView, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from etcdpy.client.arguments import checked_timeout
-from etcdpy.client.caller import DEFAULT, Default
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
-from etcdpy.client.view_arguments import check_function, check_keys
-from etcdpy.client.view_changes import AsyncChanges, Changes
-from etcdpy.client.view_follower import Follower
-from etcdpy.client.view_snapshot import K
+from etcdpy.client.transport.caller import DEFAULT, Default
+from etcdpy.client.view.arguments import check_function, check_keys
+from etcdpy.client.view.changes import AsyncChanges, Changes
+from etcdpy.client.view.follower import Follower
+from etcdpy.client.view.snapshot import K
 
 if TYPE_CHECKING:
     from collections.abc import Callable, ItemsView, Iterator, ValuesView
     from typing import Self
 
     from etcdpy.client.base import Calls
-    from etcdpy.client.caller import Timeout
     from etcdpy.client.errors import EtcdError
     from etcdpy.client.keys import Key, Keys
-    from etcdpy.client.view_changes import BaseChanges, ChangeSet
-    from etcdpy.client.view_snapshot import ViewSnapshot
+    from etcdpy.client.transport.caller import Timeout
+    from etcdpy.client.view.changes import BaseChanges, ChangeSet
+    from etcdpy.client.view.snapshot import ViewSnapshot
 
 T = TypeVar("T")
 D = TypeVar("D")

@@ -21,7 +21,7 @@ from etcdpy.client.sync_async import (
     sync_or_async_iterator,
     sync_or_async_resource,
 )
-from etcdpy.client.watch_stream import Stage, WatchStream
+from etcdpy.client.watch.stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc
 
-from etcdpy.client import forks
-from etcdpy.client.routes import RETIRE_S, Routes
 from etcdpy.client.sync_async import run_sync
+from etcdpy.client.transport import forks
+from etcdpy.client.transport.routes import RETIRE_S, Routes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator

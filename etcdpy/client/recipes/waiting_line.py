@@ -30,8 +30,8 @@ from etcdpy.client.keys import KeyRange, Keys, prefix
 from etcdpy.client.lease import BaseLease, LeaseCalls
 from etcdpy.client.lease_stream import WAIT_S_MAX
 from etcdpy.client.results import GetResult
-from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import sync_or_async
+from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.client.watch import WatchCalls
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc.aio
 
-from etcdpy.client import forks
 from etcdpy.client.errors import Closed
-from etcdpy.client.routes import RETIRE_S, Routes
+from etcdpy.client.transport import forks
+from etcdpy.client.transport.routes import RETIRE_S, Routes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine

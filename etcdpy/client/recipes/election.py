@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from etcdpy.client import op
 from etcdpy.client.errors import CompactedError, NotHeld
 from etcdpy.client.keys import as_bytes, prefix
-from etcdpy.client.lock_queue import QueueEntry
+from etcdpy.client.recipes.lock_queue import QueueEntry
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async, sync_or_async_iterator
 
 if TYPE_CHECKING:

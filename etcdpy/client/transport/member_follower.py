@@ -17,7 +17,7 @@ from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from etcdpy.client.caller import Caller
+    from etcdpy.client.transport.caller import Caller
 
 _LOG: Final = logging.getLogger("etcdpy.client")
 

@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
-from etcdpy.client.view_snapshot import K, differences, snapshot_of
+from etcdpy.client.view.snapshot import K, differences, snapshot_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Self
 
-    from etcdpy.client.view_follower import Follower
-    from etcdpy.client.view_snapshot import Entry, Transition, ViewSnapshot
+    from etcdpy.client.view.follower import Follower
+    from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot
 
 T = TypeVar("T")
 

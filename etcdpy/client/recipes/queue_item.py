@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import Conflict, EtcdError, NotHeld, ResourceExhausted
-from etcdpy.client.queue_keys import Delivery, QueueKeys, QueueState, reads_of
-from etcdpy.client.queue_retries import RetryPolicy, describe_error, encode_dead_letter
-from etcdpy.client.retry import is_response_too_large
+from etcdpy.client.recipes.queue_keys import Delivery, QueueKeys, QueueState, reads_of
+from etcdpy.client.recipes.queue_retries import RetryPolicy, describe_error, encode_dead_letter
+from etcdpy.client.recipes.unique_entry import UniqueEntry
+from etcdpy.client.recipes.waiting_line import RETRY_PAUSE_S, is_temporary
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
-from etcdpy.client.unique_entry import UniqueEntry
-from etcdpy.client.waiting_line import RETRY_PAUSE_S, is_temporary
+from etcdpy.client.transport.retry import is_response_too_large
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
     from etcdpy.client.compare import Compare
     from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.recipes.waiting_line import Claim, LineCalls
     from etcdpy.client.results import KeyValue, TxnResult
-    from etcdpy.client.waiting_line import Claim, LineCalls
 
 # Maximum random backoff after a conflict. It applies to timed-out workers, which bypass the wait queue.
 CONFLICT_PAUSE_S: Final = 0.02

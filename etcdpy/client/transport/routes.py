@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Any, Final
 import grpc
 import grpc.aio
 
-from etcdpy.client import forks
 from etcdpy.client.errors import NotSent, error_from_rpc
 from etcdpy.client.settings import Tls
+from etcdpy.client.transport import forks
 from etcdpy.net.tls.settings import Setup, file_stamps
 from etcdpy.net.tls.watched_files import WatchedFiles
 

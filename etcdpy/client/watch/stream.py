@@ -29,14 +29,14 @@ from etcdpy.client.errors import (
     WatchEnded,
     error_from_status,
 )
-from etcdpy.client.persistent_stream import PersistentStream
-from etcdpy.client.retry import is_token_refusal_text
+from etcdpy.client.transport.persistent_stream import PersistentStream
+from etcdpy.client.transport.retry import is_token_refusal_text
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from etcdpy.client.caller import Caller
     from etcdpy.client.namespace import Namespace
     from etcdpy.client.transport import Condition
+    from etcdpy.client.transport.caller import Caller
     from etcdpy.proto import kv_pb2
 
 # If a watch buffers more unread events than this, it is cancelled at the server, and created again once its

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import op, rpcs
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
 from etcdpy.client.keys import Key, KeyRange, as_bytes, prefix
-from etcdpy.client.queue_item import AsyncQueueItem, QueueItem
-from etcdpy.client.queue_keys import QueueKeys, reads_of
-from etcdpy.client.queue_retries import DeadLetter, RetryPolicy, decode_dead_letter
+from etcdpy.client.recipes.queue_item import AsyncQueueItem, QueueItem
+from etcdpy.client.recipes.queue_keys import QueueKeys, reads_of
+from etcdpy.client.recipes.queue_retries import DeadLetter, RetryPolicy, decode_dead_letter
+from etcdpy.client.recipes.unique_entry import recipe_prefix
+from etcdpy.client.recipes.waiting_line import LineCalls, check_lease_arguments, is_temporary
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async, sync_or_async_resource
-from etcdpy.client.unique_entry import recipe_prefix
-from etcdpy.client.waiting_line import LineCalls, check_lease_arguments, is_temporary
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

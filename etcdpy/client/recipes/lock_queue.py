@@ -13,7 +13,7 @@ from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.lease_stream import LateWrites
-from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry
+from etcdpy.client.recipes.waiting_line import Claim, LineCalls, LineEntry
 from etcdpy.foundation.deprecated import add_aliases
 
 if TYPE_CHECKING:

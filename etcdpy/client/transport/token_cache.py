@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import grpc
 
-from etcdpy.client import forks
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, error_from_status
+from etcdpy.client.transport import forks
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -10,7 +10,6 @@ from weakref import WeakSet
 
 import grpc
 
-from etcdpy.client import forks
 from etcdpy.client.errors import (
     Closed,
     DeadlineExceeded,
@@ -19,22 +18,23 @@ from etcdpy.client.errors import (
     ForkError,
     OutOfRange,
 )
-from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.view_changes import backlog_bytes
-from etcdpy.client.view_session import Session, ViewStream
-from etcdpy.client.view_snapshot import Entry, next_snapshot, snapshot_of
+from etcdpy.client.transport import forks
+from etcdpy.client.transport.retry import is_stream_interrupted
+from etcdpy.client.view.changes import backlog_bytes
+from etcdpy.client.view.session import Session, ViewStream
+from etcdpy.client.view.snapshot import Entry, next_snapshot, snapshot_of
 from etcdpy.proto import kv_pb2
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from contextlib import AbstractContextManager
 
-    from etcdpy.client.caller import Caller
     from etcdpy.client.keys import Keys
-    from etcdpy.client.view_changes import BaseChanges, ChangeSet
-    from etcdpy.client.view_snapshot import Transition, ViewSnapshot
-    from etcdpy.client.watch_stream import ReceivedBatch
+    from etcdpy.client.transport.caller import Caller
+    from etcdpy.client.view.changes import BaseChanges, ChangeSet
+    from etcdpy.client.view.snapshot import Transition, ViewSnapshot
+    from etcdpy.client.watch.stream import ReceivedBatch
 
 # Yield to the event loop after decoding this many keys.
 KEYS_PER_TURN: Final = 2000
