@@ -6,7 +6,7 @@ A person opens a directory in a real browser, scrolls through its keys and selec
 puts keys at a constant rate. A browser on the same processors delays everything, also without any request. So
 the requests of the browser are recorded, and rounds in which they are repeated alternate with quiet ones.
 
-Needs `tests/console/requirements.txt` and Debian's package chromium.
+Needs `tests/operations/console/requirements.txt` and Debian's package chromium.
 """
 
 from __future__ import annotations

@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.s3_mock import serving
-from tests.backup.s3_server import use_made_up_keys
+from tests.operations.backup.s3_mock import serving
+from tests.operations.backup.s3_server import use_made_up_keys
 
 from .replay import write_archive
 from .tools import machine, report

@@ -82,7 +82,7 @@ def seed(request: pytest.FixtureRequest) -> int:
 
 @pytest.fixture(params=["asyncio", "uvloop"])
 def loop_name(request: pytest.FixtureRequest) -> str:
-    """The event loop of a test that runs on both, see `tests.rpc.listening.on_both_loops`."""
+    """The event loop of a test that runs on both, see `tests.api.rpc.listening.on_both_loops`."""
     name: str = request.param
     return name
 

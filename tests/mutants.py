@@ -2,7 +2,7 @@
 
     python -m tests.mutants raft                        # the sample of one area
     python -m tests.mutants lease --seed 2 --count 50   # another sample
-    python -m tests.mutants auth --only 1a2b3c --tests tests/auth/test_auth_store.py
+    python -m tests.mutants auth --only 1a2b3c --tests tests/state/auth/test_auth_store.py
 
 A mutant replaces the code of one function in a forked process. No file changes, and servers that tests start
 run the original code. Only tests that execute the changed line run, until one fails.
@@ -41,11 +41,11 @@ RECIPE_TESTS = "client_recipes client_ownership semaphore work_queue"
 # By area: the size of its sample, its modules, and its tests.
 AREAS = {
     "raft": (140, ["raft/*.py"], ["tests/raft"]),
-    "lease": (70, ["lease/*.py"], ["tests/lease"]),
-    "auth": (80, ["auth/*.py"], ["tests/auth"]),
+    "lease": (70, ["state/lease/*.py"], ["tests/state/lease"]),
+    "auth": (80, ["state/auth/*.py"], ["tests/state/auth"]),
     "recipes": (
         70,
-        [f"client/{name}.py" for name in [*RECIPES.split(), "work_queue"]],
+        [f"client/recipes/{name}.py" for name in [*RECIPES.split(), "work_queue"]],
         [f"tests/client/test_{name}.py" for name in RECIPE_TESTS.split()],
     ),
 }

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto import rpc_pb2 as pb
-from tests.rpc.fakes import FakeMember
+from tests.api.rpc.fakes import FakeMember
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.router import Router

@@ -115,7 +115,7 @@ _NAMES: Final = {
     "recipes.queue_retries": "DeadLetter",
     "recipes.semaphore": "AsyncSemaphore Semaphore",
     "settings": "BadEndpoint Settings Tls",
-    "srv": "srv_endpoints",
+    "transport.srv": "srv_endpoints",
     "recipes.transaction": "AsyncTransaction Transaction",
     "results": "Batch DeleteResult Event GetResult Header KeyValue PutResult TxnResult",
     "view": "AsyncView View",

@@ -26,6 +26,8 @@ MOVED: Final = {
     **_into("commands", "cli commandline config_check container ctl proxy utl"),
     **_into("operations", "backup console doctor join tracing"),
     **_into("api", "peer rpc v2"),
+    "etcdpy.rpc.grpc.http2_calls": "etcdpy.api.rpc.port.http2_calls",
+    "etcdpy.rpc.grpc.http2_requests": "etcdpy.api.rpc.port.http2_requests",
     **_into("net", "http1 http2 srv_records tls"),
     **_into("config", "logs process"),
     **_into("state", "auth cluster lease mvcc usage"),

@@ -1,7 +1,7 @@
 """Errors with which a member rejects requests, named as in etcd, and fatal errors that stop a member.
 
-`etcdpy.api.rpc.grpc.errors` maps them to gRPC codes and messages. The classes have no attributes. An error raised
-while applying an entry is the same on every member, and is returned in the request's `Result`.
+`etcdpy.api.rpc.grpc.errors` maps them to gRPC codes and messages. The classes have no attributes. An error
+raised while applying an entry is the same on every member, and is returned in the request's `Result`.
 """
 
 

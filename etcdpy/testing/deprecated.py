@@ -1,4 +1,4 @@
-"""Implementations of the deprecated names that are more than simple aliases. `etcdpy.foundation.deprecated` lists them.
+"""Implementations of the deprecated names that are more than aliases; see `foundation/deprecated.py`.
 
 These functions and properties are attached to the original classes, so they use private attributes.
 

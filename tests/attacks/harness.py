@@ -17,7 +17,7 @@ import grpc
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.rpc.listening import GrpcPeer, Peer
+from tests.api.rpc.listening import GrpcPeer, Peer
 from tests.support.client import Client
 from tests.support.scrape import scrape
 from tests.support.server import Server

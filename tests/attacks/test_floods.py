@@ -10,10 +10,10 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.protobuf import encode_varint
+from tests.api.rpc.grpc_wire import MemoryClient, pack_message
+from tests.api.rpc.listening import WATCH
 from tests.attacks.harness import run
-from tests.http2 import wire
-from tests.rpc.grpc_wire import MemoryClient, pack_message
-from tests.rpc.listening import WATCH
+from tests.net.http2 import wire
 from tests.support import tls_records
 from tests.support.groups import sized
 
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
-    from tests.rpc.listening import GrpcPeer
 
 pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 

@@ -11,8 +11,8 @@ import pytest
 
 from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.server.descriptors import FORWARDING_CONNECTIONS_MAX, PEER_CONNECTIONS_MIN
+from tests.api.rpc.listening import Peer
 from tests.attacks.harness import run
-from tests.rpc.listening import Peer
 from tests.support.groups import sized
 from tests.support.waiting import wait_until
 

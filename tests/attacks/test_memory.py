@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from tests.api.rpc.grpc_wire import MemoryClient, pack_message
+from tests.api.rpc.listening import WATCH
 from tests.attacks.harness import run, run_attacked_server
-from tests.http2 import wire
-from tests.rpc.grpc_wire import MemoryClient, pack_message
-from tests.rpc.listening import WATCH
+from tests.net.http2 import wire
 from tests.support.client import Client
 from tests.support.programs import Kind
 from tests.support.scrape import fetch, scrape

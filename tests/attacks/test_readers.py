@@ -14,8 +14,8 @@ from tests.support.client import Client
 from tests.support.groups import sized
 
 if TYPE_CHECKING:
+    from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
-    from tests.rpc.listening import GrpcPeer
 
 pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 

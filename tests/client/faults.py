@@ -24,7 +24,7 @@ from signal import SIGCONT, SIGSTOP
 
 from etcdpy.client import CompactedError, prefix
 from etcdpy.testing.ports import free_ports
-from tests.doctor.relay import Relay
+from tests.operations.doctor.relay import Relay
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 

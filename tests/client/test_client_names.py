@@ -69,5 +69,5 @@ def test_etcdpyctl_loads_only_the_modules_it_needs() -> None:
     assert "etcdpy.client.transport.sync_transport" in loaded
     assert not loaded & {
         f"etcdpy.client.{name}"
-        for name in ("client", "op", "waiting_line", "lease", "watch", "async_transport")
+        for name in ("client", "op", "recipes", "lease", "watch", "transport.async_transport")
     }

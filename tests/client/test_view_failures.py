@@ -20,7 +20,7 @@ from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
 from tests.client.loop_thread import connector
-from tests.doctor.relay import Relay
+from tests.operations.doctor.relay import Relay
 from tests.support.programs import old_kind, reference_program
 from tests.support.proxies import GrpcProxy
 from tests.support.waiting import eventually

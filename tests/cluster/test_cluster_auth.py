@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import (
+from tests.state.auth.conftest import (
     BAD_TOKEN,
     DENIED,
     OLD_REVISION,

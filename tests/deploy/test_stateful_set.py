@@ -10,9 +10,9 @@ import pytest
 
 from etcdpy.client import Client, Tls
 from etcdpy.operations.backup.encryption import generate_identity
-from tests.backup import drill
 from tests.deploy.manifests import DEPLOY, objects
 from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, PODS, Pod, prepared_pods, write_hosts
+from tests.operations.backup import drill
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 

@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import QUICK_PASSWORDS, READWRITE, grant, make_root, make_user
+from tests.state.auth.conftest import QUICK_PASSWORDS, READWRITE, grant, make_root, make_user
 from tests.support.client import Client, Refusal
 from tests.support.pki import Authority
 from tests.support.response_comparison import comparable, short_text

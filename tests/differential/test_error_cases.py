@@ -16,7 +16,7 @@ import pytest
 
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import QUICK_PASSWORDS, READ, grant, make_root, make_user
+from tests.state.auth.conftest import QUICK_PASSWORDS, READ, grant, make_root, make_user
 from tests.support.client import Client, Refusal
 from tests.support.raw_grpc import raw_call
 from tests.support.server import Server

@@ -13,7 +13,7 @@ from etcdpy.api.rpc.grpc.errors import Code as GrpcCode
 from etcdpy.api.rpc.http.gateway import HTTP_STATUS
 from etcdpy.api.v2.store.errors import MESSAGES, Code
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import QUICK_PASSWORDS, make_root
+from tests.state.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client
 from tests.support.programs import old_kind
 from tests.support.scrape import fetch
@@ -96,7 +96,7 @@ REFUSED: dict[str, tuple[Code, int, V2Request]] = {
 }
 NEVER_SENT = {
     Code.UNAUTHORIZED: "there is no /v2/auth; changes of members have another text",
-    Code.RAFT_INTERNAL: "a cluster without a quorum: tests/v2/test_v2_api.py",
+    Code.RAFT_INTERNAL: "a cluster without a quorum: tests/api/v2/test_v2_api.py",
 }
 
 
@@ -238,7 +238,7 @@ GUARDED: dict[GrpcCode, tuple[str, str, str]] = {
 ELSEWHERE = {
     GrpcCode.CANCELED: "the client has closed the connection",
     GrpcCode.DEADLINE_EXCEEDED: "test_gateway.py",
-    GrpcCode.UNAVAILABLE: "tests/rpc/test_gateway.py",
+    GrpcCode.UNAVAILABLE: "tests/api/rpc/test_gateway.py",
     GrpcCode.UNIMPLEMENTED: "below",
     GrpcCode.DATA_LOSS: "below",
     GrpcCode.INTERNAL: "no JSON request causes it",

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.operations.backup.encryption import generate_identity
-from tests.backup import drill
 from tests.docker.clone import PORTS, Clone, compose_blocks
 from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine
+from tests.operations.backup import drill
 from tests.support.groups import needs
 from tests.support.waiting import eventually
 

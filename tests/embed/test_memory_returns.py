@@ -18,9 +18,9 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
+from tests.api.rpc.listening import run_on
 from tests.embed import visits
 from tests.embed.visits import AUTH, KV, LEASE, Target
-from tests.rpc.listening import run_on
 from tests.support.groups import sized
 from tests.support.pki import Authority
 from tests.support.waiting import SECONDS_MAX, eventually

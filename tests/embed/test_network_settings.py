@@ -11,7 +11,7 @@ from etcdpy.client import Client
 from etcdpy.config.logs.logger import Logger
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.state.cluster.urls import Url
-from tests.rpc.listening import on_both_loops
+from tests.api.rpc.listening import on_both_loops
 from tests.support.inprocess import configurations
 from tests.support.programs import Kind
 from tests.support.server import Server

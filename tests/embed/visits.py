@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.proto import election_pb2, lock_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from tests.http2 import wire
-from tests.rpc.grpc_wire import pack_message, unpack_messages
-from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer
+from tests.api.rpc.grpc_wire import pack_message, unpack_messages
+from tests.api.rpc.listening import STATUS, WATCH, GrpcPeer, Peer
+from tests.net.http2 import wire
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

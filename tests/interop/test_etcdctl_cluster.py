@@ -1,6 +1,6 @@
 """etcdctl's longer commands on one and on three members: locks, elections, mirrors, snapshots, alarms.
 
-The tests in `tests/etcdctl` compare the output of commands; these tests check their effects.
+The tests in `tests/commands/etcdctl` compare the output of commands; these tests check their effects.
 """
 
 from __future__ import annotations

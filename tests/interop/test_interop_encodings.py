@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import QUICK_PASSWORDS
+from tests.state.auth.conftest import QUICK_PASSWORDS
 from tests.support.groups import sized
 from tests.support.quorum import MixedCluster
 from tests.support.releases import kinds_of, wait_for_version

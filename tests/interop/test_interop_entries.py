@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import QUICK_PASSWORDS, READWRITE, grant, make_root
+from tests.state.auth.conftest import QUICK_PASSWORDS, READWRITE, grant, make_root
 from tests.support.client import Client, Refusal
 from tests.support.nested_txns import nested_put
 from tests.support.programs import old_kind

@@ -13,8 +13,8 @@ import pytest
 from etcdpy.api.peer.codec import MessageDecoder, MessageEncoder
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
-from tests.doctor.relay import Relay
-from tests.doctor.stage import RelayedCluster
+from tests.operations.doctor.relay import Relay
+from tests.operations.doctor.stage import RelayedCluster
 from tests.support.client import Client, Refusal
 from tests.support.programs import Kind, old_kind
 from tests.support.quorum import local_revision

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import DENIED, QUICK_PASSWORDS, USER_EMPTY, make_root, make_user
+from tests.state.auth.conftest import DENIED, QUICK_PASSWORDS, USER_EMPTY, make_root, make_user
 from tests.support.client import Client, Refusal
 from tests.support.programs import old_kind
 from tests.support.quorum import MixedCluster

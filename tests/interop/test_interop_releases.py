@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.commands.utl.main import main as utl
 from etcdpy.proto import rpc_pb2 as pb
-from tests.auth.conftest import QUICK_PASSWORDS, make_root
+from tests.state.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client, Refusal
 from tests.support.programs import built_kind
 from tests.support.quorum import MixedCluster

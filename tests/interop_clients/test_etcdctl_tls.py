@@ -1,4 +1,4 @@
-"""etcdctl 3.4 and 3.5 over TLS with client certificates. Tests without TLS are in tests/etcdctl."""
+"""etcdctl 3.4 and 3.5 over TLS with client certificates. Tests without TLS are in tests/commands/etcdctl."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.rpc.grpc_wire import pack_message
+from tests.api.rpc.grpc_wire import pack_message
 from tests.support.groups import installed_program
 from tests.support.programs import clean_environment
 

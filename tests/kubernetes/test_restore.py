@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from etcdpy.testing.ports import free_ports
-from tests.backup import drill
+from tests.operations.backup import drill
 from tests.support.client import Client
 from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server

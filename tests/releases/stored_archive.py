@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.client import Client, op
 from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.format import FORMAT
-from tests.backup import drill
+from tests.operations.backup import drill
 from tests.releases import stored_data
 from tests.releases.stored_data import EVERYTHING, ROOT, fields, text
 from tests.support.waiting import eventually

@@ -8,7 +8,7 @@ import pytest
 from etcdpy import __version__
 from etcdpy.client import Client
 from etcdpy.operations.backup.format import FORMAT
-from tests.backup import drill
+from tests.operations.backup import drill
 from tests.releases import stored_data
 from tests.releases.stored_archive import (
     ARCHIVES,

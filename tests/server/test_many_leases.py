@@ -9,7 +9,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.scheduler import Scheduler
-from tests.rpc.fakes import FakeMember, RecordingCall
+from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member

@@ -15,7 +15,7 @@ from etcdpy.server.errors import Stopped, TooManyRequests
 from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending, stream
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
-from tests.rpc.fakes import RecordingCall
+from tests.api.rpc.fakes import RecordingCall
 from tests.server.test_long_work import result_of, with_member
 from tests.support.waiting import wait_until
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.rpc.listening import GrpcPeer
+from tests.api.rpc.listening import GrpcPeer
 from tests.support.client import Refusal
 
 CODES = (

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.http2.shell import Server
+from tests.net.http2.shell import Server
 from tests.support.streams import StreamServer
 
 if TYPE_CHECKING:

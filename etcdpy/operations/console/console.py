@@ -10,8 +10,9 @@ from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read, token_of, user_info
 from etcdpy.api.rpc.http.access import HttpAccess
-from etcdpy.api.rpc.http.gateway import client_of, metadata_of, rpc_error_response
+from etcdpy.api.rpc.http.gateway import metadata_of, rpc_error_response
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity

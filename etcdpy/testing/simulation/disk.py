@@ -1,8 +1,8 @@
 """An in-memory disk that loses unsynced data in a crash and can run out of space.
 
-It implements `etcdpy.storage.wal.Files`. After a crash, each unsynced 512-byte sector has either its old or its new
-content, and each file has either its old or its new length. An unsynced directory has either its old or its
-new entries.
+It implements `etcdpy.storage.wal.Files`. After a crash, each unsynced 512-byte sector has either its old or
+its new content, and each file has either its old or its new length. An unsynced directory has either its old
+or its new entries.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
@@ -26,7 +26,7 @@ from etcdpy.server.errors import InvalidClientApiVersion, NoLeader, NotCapable, 
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.errors import RpcError
-    from etcdpy.api.rpc.grpc.member_view import RoutedMember
+    from etcdpy.api.rpc.grpc.member_view import MemberView, RoutedMember
 
 # A stream that requires a leader is aborted after this many consecutive checks find none. The checks are one
 # election timeout apart, so a single election does not abort the stream.
@@ -241,3 +241,13 @@ def _check_utf8(version: str) -> None:
         version.encode()
     except UnicodeEncodeError:
         raise InvalidClientApiVersion from None
+
+
+class CallTracing(Protocol):
+    """Wraps the client port's calls in spans. `etcdpy.operations.tracing` implements it."""
+
+    def trace_method(self, method: Method) -> Method:
+        """Return the method with a handler that records spans."""
+
+    def make_router(self, member: MemberView, methods: Iterable[Method]) -> Router:
+        """Return a router that starts a span for each sampled call."""

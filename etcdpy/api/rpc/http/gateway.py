@@ -17,9 +17,7 @@ from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, message_too_large
-from etcdpy.api.rpc.grpc.http2_requests import Http2Request
 from etcdpy.api.rpc.grpc.request_headers import parse_timeout
 from etcdpy.api.rpc.grpc.router import Kind
 from etcdpy.api.rpc.http.gateway_call import WHOLE_MESSAGE_COPIES, GatewayCall
@@ -34,6 +32,7 @@ from etcdpy.api.rpc.http.gateway_json import (
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
+from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON
@@ -368,11 +367,6 @@ def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]
         encoded.set_result(("".join(pieces), True))
     except Exception as error:  # noqa: BLE001  # raised in the task of the request
         encoded.set_exception(error)
-
-
-def client_of(request: Request, shared: Backpressure) -> Client:
-    """Return the backpressure `Client`: one per HTTP/2 connection, or a new one per HTTP/1.1 request."""
-    return request.client if isinstance(request, Http2Request) else Client(shared, request.remote)
 
 
 def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:

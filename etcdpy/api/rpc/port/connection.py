@@ -2,8 +2,8 @@
 
 HTTP/2 begins with a fixed preface; anything else is HTTP/1.1 and is handed over to `etcdpy.net.http1`. For
 HTTP/2, received bytes go to the engine, and its output is written once per event loop iteration, however many
-RPCs completed. A TLS connection starts in `etcdpy.api.rpc.port.tls_transport`, which performs the handshake and
-supplies the common name of the client's certificate.
+RPCs completed. A TLS connection starts in `etcdpy.api.rpc.port.tls_transport`, which performs the handshake
+and supplies the common name of the client's certificate.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
-from etcdpy.api.rpc.grpc.http2_calls import GrpcConnection
+from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.overload_report import Reason
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
 from etcdpy.server.errors import Stopped

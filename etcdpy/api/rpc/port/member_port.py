@@ -20,14 +20,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import Method, Router
+    from etcdpy.api.rpc.grpc.router import CallTracing, Method, Router
     from etcdpy.api.rpc.http.metrics import Source
     from etcdpy.api.rpc.port.port import PortLimits
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
     from etcdpy.net.http1.messages import Handler
-    from etcdpy.operations.tracing.tracing import Tracing
 
 
 def _no_families() -> Iterable[Family]:
@@ -57,7 +56,7 @@ def member_listeners(
     limits: PortLimits | None = None,
     sources: StatusSources | None = None,
     routes: Mapping[str, Handler] | None = None,
-    tracing: Tracing | None = None,
+    tracing: CallTracing | None = None,
     methods: Iterable[Method] = (),
 ) -> Listeners:
     """Return the client listeners of a member.

@@ -25,8 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import Method
-    from etcdpy.operations.tracing.tracing import Tracing
+    from etcdpy.api.rpc.grpc.router import CallTracing, Method
 
 
 def make_router(
@@ -34,7 +33,7 @@ def make_router(
     health: Health,
     *,
     stops_on_defragment: bool = False,
-    tracing: Tracing | None = None,
+    tracing: CallTracing | None = None,
     further: Iterable[Method] = (),
 ) -> Router:
     """Return the router of a client port, with all services of this package.

@@ -1,0 +1,24 @@
+"""Finds the backpressure state of an HTTP request, which it may share with others on its connection."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+
+from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
+from etcdpy.net.http1.messages import Request
+
+
+class MultiplexedRequest(Request):
+    """A request on an HTTP/2 connection."""
+
+    __slots__ = ()
+
+    @property
+    @abstractmethod
+    def client(self) -> Client:
+        """The backpressure state of this request's connection."""
+
+
+def client_of(request: Request, shared: Backpressure) -> Client:
+    """Return the backpressure `Client`: one per HTTP/2 connection, or a new one per HTTP/1.1 request."""
+    return request.client if isinstance(request, MultiplexedRequest) else Client(shared, request.remote)

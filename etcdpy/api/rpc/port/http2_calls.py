@@ -1,0 +1,783 @@
+"""gRPC over HTTP/2: turns header blocks into calls, DATA into messages, and statuses into trailers.
+
+A call has no task or queue of its own. A complete unary request is passed to its handler immediately, and the
+response is three frames with pre-encoded headers and trailers. The route, metadata and timeout are cached
+with the header block that they came from, because clients repeat the same block for every RPC.
+
+The protocol follows the gRPC-over-HTTP/2 specification, and error texts match grpc-go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.backpressure import NARROW_WINDOW_BYTES, SMALL_BYTES, Client, Need
+from etcdpy.api.rpc.grpc.call import Call
+from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED
+from etcdpy.api.rpc.grpc.errors import (
+    CALLER_DEADLINE,
+    REPLY_BYTES_MAX,
+    Code,
+    RpcError,
+    reply_too_large,
+    to_rpc_error,
+)
+from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
+from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, percent_encode, read_route
+from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.port.http2_requests import Http2Request
+from etcdpy.net.http2 import ErrorCode, PreparedHeaders, prepare_headers
+from etcdpy.proto.wire.integers import read_u32
+from etcdpy.server.errors import TooManyRequests
+
+if TYPE_CHECKING:
+    from asyncio import Transport
+
+    from etcdpy.api.rpc.port.port import Port
+    from etcdpy.net.http2 import Engine, RequestHeaders
+
+# Stream messages sent in one event loop iteration are batched. A batch of this size is flushed immediately.
+BATCH_BYTES: Final = 16 * 1024
+LARGE_REPLY_BYTES: Final = 16 * 1024
+# Above this many bytes of unfinished requests, a connection's stream windows shrink to `NARROW_WINDOW_BYTES`.
+# The connection window is still replenished, so small requests pass while large ones wait in the client.
+REQUEST_BACKLOG_BYTES: Final = 8 << 20
+# Maximum request messages of one stream that are delivered per scheduler step.
+MESSAGES_PER_STEP: Final = 8
+_PREPARED_FAILURES_MAX: Final = 512
+_PREPARED_TEXT_MAX: Final = 256
+
+_RESPONSE: Final = prepare_headers([(":status", "200"), ("content-type", "application/grpc")])
+_OK: Final = prepare_headers([("grpc-status", "0"), ("grpc-message", "")])
+
+TOO_MANY_REQUEST_BYTES: Final = RpcError(
+    Code.RESOURCE_EXHAUSTED, "grpc: pending requests use too much memory, try again later"
+)
+
+_REFUSALS: Final = (TOO_MANY_REQUEST_BYTES.message, to_rpc_error(TooManyRequests()).message)
+
+# States for the end of the request stream. The end can arrive while the call is paused, and is delivered
+# once.
+_NOT_ENDED: Final = 0
+_ENDED: Final = 1
+_END_DELIVERED: Final = 2
+
+# States for receiving a message that is larger than its stream's window.
+_NO_LARGE_MESSAGE: Final = 0
+_AWAITS_MEMORY: Final = 1
+_HAS_MEMORY: Final = 2
+
+
+class GrpcConnection:
+    """The RPCs of one HTTP/2 connection and their shared state. Implements `http2.Handler`."""
+
+    __slots__ = (
+        "_http_requests",
+        "_peer",
+        "_routes",
+        "batching_calls",
+        "calls",
+        "certificate_name",
+        "client",
+        "clock",
+        "deadlines",
+        "engine",
+        "port",
+        "receive_bytes_max",
+        "request_bytes",
+        "router",
+        "schedule_flush",
+        "serves_http",
+        "shared",
+        "transport",
+        "work",
+    )
+
+    def __init__(self, port: Port, peer: str, schedule_flush: Callable[[], None]) -> None:
+        self.port = port
+        self.router = port.router
+        self._routes = port.routes
+        self.deadlines = port.deadlines
+        self.clock = port.loop.time
+        self._peer = peer
+        self.receive_bytes_max = port.limits.receive_bytes_max
+        self.shared = port.backpressure
+        self.client = Client(port.backpressure, peer)
+        self.request_bytes = 0
+        """Bytes of all unfinished requests."""
+        self.work = port.work
+        self.schedule_flush = schedule_flush
+        """Must be called after output has been added to the engine."""
+        self.engine: Engine
+        self.calls: dict[int, Http2Call] = {}
+        """Running calls by stream id."""
+        self.batching_calls: list[Http2Call] = []
+        """Calls with batched messages that have not been passed to the engine yet."""
+        self._http_requests: dict[int, Http2Request] = {}
+        # TLS connections also serve HTTP. The connection sets these after the handshake.
+        self.serves_http = False
+        self.certificate_name: str | None = None
+        self.transport: Transport | None = None
+
+    # Callbacks from the engine.
+
+    def on_headers(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
+        """Start an RPC or a plain HTTP request."""
+        route, timeout_s = self._find_route(headers)
+        if route.refusal is not None:
+            if route.is_http and self.serves_http:
+                self._start_http_request(stream_id, headers, end_stream)
+            else:
+                self.engine.send_headers(stream_id, route.refusal, end_stream=True)
+            return
+        call = Http2Call(self, stream_id, headers.path, route, self._peer)
+        if route.method is None:
+            call.fail(self.router.unknown(headers.path))
+            return
+        self.calls[stream_id] = call
+        call.request_bytes = route.size
+        if not self.add_request_bytes(route.size):
+            call.fail(TOO_MANY_REQUEST_BYTES)
+            return
+        if timeout_s is not None:
+            if not timeout_s:
+                call.fail(CALLER_DEADLINE)
+                return
+            call.deadline = self.clock() + timeout_s
+            self.deadlines.add(call)
+        if route.method.kind is Kind.BIDI_STREAM:
+            call.counts = route.counts
+            self.router.start(route.method, call)
+        if end_stream:
+            call.half_close()
+
+    def on_request(self, stream_id: int, headers: RequestHeaders, data: bytes) -> None:
+        """Start an RPC whose whole request has arrived. This is the fast path for most RPCs.
+
+        Unusual requests fall back to `on_headers` and `on_data`.
+        """
+        known = headers.memo
+        route, timeout_s = (known, known.timeout_s) if isinstance(known, Route) else self._find_route(headers)
+        method, size = route.method, len(data) - PREFIX_BYTES
+        if (
+            method is None
+            or method.kind is Kind.BIDI_STREAM
+            or timeout_s == 0.0
+            or not 0 <= size <= self.receive_bytes_max
+            or data[0]
+            or read_u32(data, 1) != size
+        ):
+            self.on_headers(stream_id, headers, False)
+            self.on_data(stream_id, data, True)
+            return
+        call = Http2Call(self, stream_id, headers.path, route, self._peer, is_whole=True)
+        self.calls[stream_id] = call
+        call.request_bytes = size = size + route.size
+        if not self.add_request_bytes(size):
+            call.counts = UNCOUNTED
+            call.fail(TOO_MANY_REQUEST_BYTES)
+            return
+        if timeout_s is not None:
+            call.deadline = self.clock() + timeout_s
+            self.deadlines.add(call)
+        self.router.start(method, call, data[PREFIX_BYTES:])
+
+    def _find_route(self, headers: RequestHeaders) -> tuple[Route, float | None]:
+        """Return the route of an RPC and its timeout in seconds, using cached results if possible."""
+        route = headers.memo
+        if isinstance(route, Route):
+            return route, route.timeout_s
+        base, field = headers.base, headers.extra_field
+        if base is None or field is None or field[0] != TIMEOUT:
+            route = read_route(headers, self.router, self._routes)
+            if base is None:
+                headers.memo = route
+            return route, route.timeout_s
+        # These headers differ from those of other requests by the timeout only, so they can share a route.
+        if isinstance(base.memo, Route):
+            timeout_s = parse_timeout(field[1])
+            if timeout_s is not None:
+                return base.memo, timeout_s
+        else:
+            base.memo = read_route(base, self.router, self._routes)
+        route = read_route(headers, self.router, self._routes)
+        return route, route.timeout_s
+
+    def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
+        """Pass data to its call or HTTP request. A frame with exactly one message needs no parser."""
+        call = self.calls.get(stream_id)
+        if call is None:
+            if stream_id in self._http_requests:
+                self._http_requests[stream_id].feed(data, end_stream)
+            return
+        if call.reader is None and len(data) >= PREFIX_BYTES and not data[0]:
+            size = read_u32(data, 1)
+            if len(data) == size + PREFIX_BYTES and size <= self.receive_bytes_max and not call.is_paused:
+                call.deliver(data[PREFIX_BYTES:])
+                if end_stream:
+                    call.half_close()
+                return
+        call.feed(data)
+        if end_stream:
+            call.half_close()
+
+    def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
+        """End the request stream. Client trailers have no meaning in gRPC, so they are ignored."""
+        call = self.calls.get(stream_id)
+        if call is not None:
+            call.half_close()
+        elif stream_id in self._http_requests:
+            self._http_requests[stream_id].feed(b"", True)
+
+    def on_reset(self, stream_id: int, code: int) -> None:
+        """Cancel the RPC or HTTP request whose stream was reset."""
+        call = self.calls.get(stream_id)
+        if call is not None:
+            call.cancel()
+        elif stream_id in self._http_requests:
+            self._http_requests[stream_id].cancel()
+
+    def on_writable(self, stream_id: int) -> None:
+        """Notify the service or HTTP handler that it can send more data."""
+        call = self.calls.get(stream_id)
+        if call is not None:
+            if call.on_writable is not None:
+                call.on_writable()
+        elif stream_id in self._http_requests:
+            self._http_requests[stream_id].resume()
+
+    def _start_http_request(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
+        if len(self._http_requests) >= self.port.limits.http_requests_max:
+            self.engine.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
+            return
+        request = self._http_requests[stream_id] = Http2Request(self, stream_id, headers)
+        request.run(self.port.http1.start(request))
+        if end_stream:
+            request.body.end()
+
+    def remove_http_request(self, stream_id: int) -> None:
+        """Remove an HTTP request that has ended."""
+        self._http_requests.pop(stream_id, None)
+
+    # Called by the connection.
+
+    def flush_batches(self) -> None:
+        """Pass all batched stream messages to the engine."""
+        calls, self.batching_calls = self.batching_calls, []
+        for call in calls:
+            call.flush_batch()
+
+    def end_streams(self, error: RpcError) -> None:
+        """Abort all bidirectional streams during shutdown, since they would never end on their own."""
+        for call in list(self.calls.values()):
+            if call.route.method is not None and call.route.method.kind is Kind.BIDI_STREAM:
+                call.abort(error)
+
+    # Memory limits.
+
+    def add_request_bytes(self, size: int) -> bool:
+        """Add `size` to the unfinished request bytes. Return False if the port's budget is exceeded."""
+        shared = self.shared
+        request_bytes = self.request_bytes = self.request_bytes + size
+        shared.request_bytes += size
+        is_short = shared.request_bytes > shared.request_bytes_max // 8
+        if request_bytes <= REQUEST_BACKLOG_BYTES and not is_short:
+            return True
+        if self.engine.first_window > NARROW_WINDOW_BYTES:
+            self.narrow_window()
+            if is_short:
+                self.port.narrow_windows()
+        return size <= 0 or self.port.accepts_requests(request_bytes)
+
+    def narrow_window(self) -> None:
+        """Shrink the stream windows, so that the client can send only the start of each request."""
+        if self.engine.first_window > NARROW_WINDOW_BYTES:
+            self.engine.set_first_window(NARROW_WINDOW_BYTES)
+            self.schedule_flush()
+
+    @property
+    def should_pause(self) -> bool:
+        """Whether to stop reading the socket, because request memory is low and writes are waiting."""
+        shared = self.shared
+        return shared.request_bytes > shared.request_bytes_max // 2 and Need.WRITE in self.client.waiting
+
+    def restore_window(self) -> None:
+        """Restore the normal stream window once the request backlog has cleared."""
+        shared, limits = self.shared, self.port.http2_limits
+        if (
+            self.engine.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
+            and self.request_bytes <= REQUEST_BACKLOG_BYTES // 4
+            and shared.request_bytes <= shared.request_bytes_max // 16
+        ):
+            self.engine.set_first_window(min(limits.first_window_bytes, limits.stream_window_bytes))
+
+
+class Http2Call(Call):
+    """A call on an HTTP/2 stream."""
+
+    __slots__ = (
+        "_batch",
+        "_batch_bytes",
+        "_closed",
+        "_connection",
+        "_is_working",
+        "_receiving",
+        "_request_end",
+        "_sent_headers",
+        "_started",
+        "_unsent_bytes",
+        "is_paused",
+        "reader",
+        "request_bytes",
+        "route",
+        "stream_id",
+    )
+
+    def __init__(
+        self,
+        connection: GrpcConnection,
+        stream_id: int,
+        path: str,
+        route: Route,
+        peer: str,
+        *,
+        is_whole: bool = False,
+    ) -> None:
+        """Create a call. `is_whole` means that the connection delivers the complete request itself."""
+        self.path = path
+        self.metadata = route.metadata
+        self.peer = peer
+        self.client = connection.client
+        self.deadline = None
+        self.on_message = None
+        self.on_half_close = None
+        self.on_cancel = None
+        self.on_writable = None
+        self.counts = route.counts if is_whole else UNCOUNTED  # replaced when the handler is invoked
+        self.started_at = 0.0
+        self.route = route
+        self.stream_id = stream_id
+        self.reader: MessageReader | None = None
+        """Buffers undelivered request data: a partial message, or all data received while paused."""
+        self.request_bytes = 0
+        self.is_paused = False
+        self._connection = connection
+        self._batch: list[bytes] | None = None
+        self._batch_bytes = 0
+        self._closed = False
+        self._request_end = _END_DELIVERED if is_whole else _NOT_ENDED
+        self._is_working = False
+        """Whether a scheduler step is pending to deliver the next messages."""
+        self._receiving = _NO_LARGE_MESSAGE
+        self._sent_headers = False
+        self._started = is_whole
+        """Whether the single request message has been passed to the handler."""
+        self._unsent_bytes = 0
+        """Bytes remaining in a long reply whose length prefix has already been sent."""
+
+    # Receiving the request.
+
+    def feed(self, data: bytes) -> None:
+        """Add data of the request body, and deliver the next message if it is complete."""
+        if self._started or not data:
+            return  # like grpc-go, ignore extra messages in a unary request
+        reader = self.reader
+        if reader is None:
+            reader = self.reader = MessageReader(self._connection.receive_bytes_max, self.route.encoding)
+        reader.feed(data)
+        self._set_request_bytes(reader.size)
+        if not self.is_paused and not self._is_working:
+            self._deliver_next()
+
+    def _set_request_bytes(self, size: int) -> None:
+        """Update the memory accounting for this request, and abort the call if it exceeds the budget."""
+        more = self.route.size + size - self.request_bytes
+        self.request_bytes += more
+        if not self._connection.add_request_bytes(more):
+            self.abort(TOO_MANY_REQUEST_BYTES)
+
+    def _deliver_next(self) -> None:
+        """Deliver at most one uncompressed message immediately, and leave the rest to the scheduler.
+
+        A few bytes of input can cause a lot of work, either as many messages or through compression.
+        """
+        if self._deliver_messages(1, inflate=False):
+            self._is_working = True
+            self._connection.engine.pause_reading(self.stream_id)
+            self._connection.work.run(self._work, self.client)
+
+    def _work(self) -> None:
+        """Deliver the next few request messages. This is one scheduler step."""
+        if self._deliver_messages(MESSAGES_PER_STEP, inflate=True):
+            self._connection.work.add(self._work, self.client)
+        else:
+            self._is_working = False
+            self._continue_reading()
+
+    def _deliver_messages(self, count: int, *, inflate: bool) -> bool:
+        """Deliver at most `count` messages. Return whether another complete message is ready."""
+        try:
+            while not self.is_paused and not self._closed:
+                reader = self.reader
+                if reader is None:
+                    return False
+                if not reader.has_message:
+                    if not self._receiving:
+                        self._request_memory(reader)
+                    return False
+                if self._receiving:
+                    self._stop_receiving()
+                if not count or (reader.is_compressed and not inflate):
+                    return True
+                count -= 1
+                message = reader.take()
+                size = reader.size
+                if not size:
+                    self.reader = None
+                self._set_request_bytes(size)
+                if message is not None and not self._closed:
+                    self.deliver(message)
+        except RpcError as error:
+            self.abort(error)
+        return False
+
+    def _request_memory(self, reader: MessageReader) -> None:
+        """Reserve memory for a large message, waiting if needed, and then let the client send the rest."""
+        size, engine = reader.size + reader.missing_bytes, self._connection.engine
+        if size <= min(engine.first_window, SMALL_BYTES):
+            return
+        self._receiving = _AWAITS_MEMORY
+        if self.client.admits(Need.REQUEST, size):
+            self._start_receiving()
+        else:
+            engine.pause_reading(self.stream_id)
+            self.client.wait(self, Need.REQUEST, size, self._start_receiving)
+
+    def _start_receiving(self) -> None:
+        reader, connection = self.reader, self._connection
+        # The whole message may have arrived while the call waited for memory.
+        if self._receiving == _AWAITS_MEMORY and reader is not None:
+            self._receiving = _HAS_MEMORY
+            connection.shared.start_receiving(self, reader.size + reader.missing_bytes)
+            if reader.size + reader.missing_bytes > connection.engine.first_window:
+                connection.engine.expect(self.stream_id, reader.missing_bytes)
+            self._continue_reading()
+
+    def _stop_receiving(self) -> None:
+        was_waiting, self._receiving = self._receiving == _AWAITS_MEMORY, _NO_LARGE_MESSAGE
+        self._connection.shared.stop_receiving(self)
+        if was_waiting and not self.is_paused and not self._is_working:
+            self._connection.engine.resume_reading(self.stream_id)
+
+    def deliver(self, message: bytes) -> None:
+        """Pass a request message to the handler."""
+        method = self.route.method
+        assert method is not None, self.path
+        if method.kind is not Kind.BIDI_STREAM:
+            if self._started:
+                return
+            self._started = True
+            self.reader = None
+            self._set_request_bytes(len(message))
+            if not self._closed:
+                self.counts = self.route.counts
+                self._connection.router.start(method, self, message)
+        elif self.on_message is not None:
+            self.counts.received += 1
+            self.counts.received_bytes += len(message)
+            self.on_message(message)
+
+    def half_close(self) -> None:
+        """Handle the end of the request stream, after any buffered messages have been delivered."""
+        if self._request_end or self._closed:
+            return
+        self._request_end = _ENDED
+        if not self.is_paused and not self._is_working:
+            self._deliver_end()
+
+    def _deliver_end(self) -> None:
+        self._count_end_of_messages()
+        self._request_end = _END_DELIVERED
+        method = self.route.method
+        assert method is not None, self.path
+        if self.reader is not None:
+            code = Code.INTERNAL if method.kind is Kind.BIDI_STREAM else Code.UNKNOWN
+            self.abort(RpcError(code, "unexpected EOF"))
+        elif method.kind is not Kind.BIDI_STREAM:
+            if not self._started:
+                self.abort(RpcError(Code.INTERNAL, "grpc: the request message is missing"))
+        elif self.on_half_close is not None:
+            self.on_half_close()
+
+    def cancel(self) -> None:
+        """End the call because the client has cancelled it or disconnected."""
+        if not self._closed:
+            on_cancel = self.on_cancel
+            self._count_end_of_messages()
+            self._count_failure(None)
+            self._end()
+            if on_cancel is not None:
+                on_cancel()
+
+    def expire(self) -> None:
+        """End the call because its deadline has passed."""
+        self.abort(CALLER_DEADLINE)
+
+    def abort(self, error: RpcError) -> None:
+        """End the call with an error from outside its service."""
+        if not self._closed:
+            self._count_end_of_messages()
+        Call.abort(self, error)
+
+    def pause_reading(self) -> None:
+        """Stop delivering request messages. The client can send until the stream's window is full."""
+        if not self.is_paused:
+            self.is_paused = True
+            self._connection.engine.pause_reading(self.stream_id)
+
+    def resume_reading(self) -> None:
+        """Deliver the messages that were buffered while paused, then resume reading."""
+        if self.is_paused:
+            self.is_paused = False
+            if not self._is_working:
+                self._deliver_next()
+                self._continue_reading()
+
+    def _continue_reading(self) -> None:
+        """Reopen the stream's window, unless the call is paused or still delivering buffered messages."""
+        if self.is_paused or self._is_working or self._closed:
+            return
+        if self._receiving != _AWAITS_MEMORY:
+            self._connection.engine.resume_reading(self.stream_id)
+        self._connection.schedule_flush()
+        if self._request_end == _ENDED:
+            self._deliver_end()
+
+    # Sending the response.
+
+    def reply(self, message: bytes) -> None:
+        """Send the response of a unary RPC and end the call."""
+        if self._closed:
+            return
+        connection, counts, size = self._connection, self.counts, len(message)
+        if size > REPLY_BYTES_MAX:
+            self.fail(reply_too_large(size))
+            return
+        counts.replied += 1
+        counts.reply_bytes += size
+        engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # flag byte 0: uncompressed
+        if size <= LARGE_REPLY_BYTES:
+            engine.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
+            self._end()
+            connection.schedule_flush()
+            return
+        engine.send_headers(self.stream_id, _RESPONSE)
+        engine.send_data(self.stream_id, (prefix, message))  # avoids copying the message
+        engine.send_headers(self.stream_id, _OK, end_stream=True)
+        self._end()
+        connection.schedule_flush()
+        self.client.note_reply(size)
+        connection.port.enforce_response_limit()
+
+    def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:
+        """Send a unary response without joining its parts first, and end the call."""
+        if self._closed:
+            return
+        connection, counts, engine = self._connection, self.counts, self._connection.engine
+        length = len(head) + size
+        if length > REPLY_BYTES_MAX:
+            self.fail(reply_too_large(length))
+            return
+        counts.replied += 1
+        counts.reply_bytes += length
+        engine.send_headers(self.stream_id, _RESPONSE)
+        engine.send_many_parts(self.stream_id, b"\0" + length.to_bytes(4, "big") + head, parts, size)
+        engine.send_headers(self.stream_id, _OK, end_stream=True)
+        self._end()
+        connection.schedule_flush()
+
+    @property
+    def supports_long_reply(self) -> bool:
+        """Always True: HTTP/2 can send a message in any number of DATA frames."""
+        return True
+
+    def start_long_reply(self, size: int) -> None:
+        """Send the response headers and the length prefix of a unary response."""
+        self._sent_headers = True
+        self._connection.engine.send_headers(self.stream_id, _RESPONSE)
+        self.counts.reply_bytes += size
+        self._unsent_bytes = PREFIX_BYTES + size
+        self.continue_long_reply([b"\0" + size.to_bytes(4, "big")])
+
+    def continue_long_reply(self, parts: Sequence[bytes]) -> None:
+        """Send the next parts of the response started by `start_long_reply`."""
+        if not self._closed:
+            self._unsent_bytes -= sum(map(len, parts))
+            self._connection.engine.send_data(self.stream_id, parts)
+            self._connection.schedule_flush()
+
+    def send(self, message: bytes) -> None:
+        """Add a stream message to the batch for this event loop iteration."""
+        if self._closed:
+            return
+        batch = self._batch
+        if batch is None:
+            batch = self._start_batch()
+        size = len(message)
+        batch.append(size.to_bytes(PREFIX_BYTES, "big"))
+        batch.append(message)
+        self._batch_bytes += size + PREFIX_BYTES
+        if self._batch_bytes >= BATCH_BYTES:
+            self.flush_batch()
+
+    def send_parts(self, parts: Sequence[bytes]) -> None:
+        """Add a stream message to the current batch without joining its parts."""
+        if self._closed:
+            return
+        batch = self._batch
+        if batch is None:
+            batch = self._start_batch()
+        size = sum(map(len, parts))
+        self.counts.extra_pieces += len(parts) - 1
+        batch += (b"\0" + size.to_bytes(4, "big"), *parts)
+        self._batch_bytes += size + PREFIX_BYTES
+        if self._batch_bytes >= BATCH_BYTES:
+            self.flush_batch()
+
+    def _start_batch(self) -> list[bytes]:
+        batch = self._batch = []
+        self._connection.batching_calls.append(self)
+        self._connection.schedule_flush()
+        return batch
+
+    def flush_batch(self) -> None:
+        """Pass the batched messages to the engine, joining small ones into a single frame."""
+        batch, self._batch = self._batch, None
+        size, self._batch_bytes = self._batch_bytes, 0
+        if batch is None:
+            return
+        self.counts.batch_pieces += len(batch)
+        self.counts.batch_bytes += size
+        engine = self._connection.engine
+        if not self._sent_headers:
+            self._sent_headers = True
+            engine.send_headers(self.stream_id, _RESPONSE)
+        # Join small batches, because the engine's cost grows with the part count. Avoid copying large ones.
+        engine.send_data(self.stream_id, b"".join(batch) if size <= 2 * BATCH_BYTES else batch)
+
+    def finish(self) -> None:
+        """End the call with status OK, after all previously sent messages."""
+        if self._closed:
+            return
+        if self._unsent_bytes:
+            self._reset()
+            return
+        self.flush_batch()
+        self.counts.replied += 1
+        if not self._sent_headers:
+            self._connection.engine.send_headers(self.stream_id, _RESPONSE)
+        self._connection.engine.send_headers(self.stream_id, _OK, end_stream=True)
+        self._end()
+        self._connection.schedule_flush()
+
+    def fail(self, error: RpcError) -> None:
+        """End the call with an error after any sent messages, or with a Trailers-Only response."""
+        if self._closed:
+            return
+        if self._unsent_bytes:
+            self._reset()
+            return
+        self.flush_batch()
+        self._count_failure(error.code)
+        if error.code is Code.RESOURCE_EXHAUSTED and error.message in _REFUSALS:
+            self._connection.port.report_refusal(self.client, error.message)
+        trailers = _failure(error.code, error.message, self._sent_headers)
+        self._connection.engine.send_headers(self.stream_id, trailers, end_stream=True)
+        self._end()
+        self._connection.schedule_flush()
+
+    def _reset(self) -> None:
+        """Reset the stream to abort a partly sent message.
+
+        If we sent trailers instead, some clients would treat the partial message as complete.
+        """
+        self._count_failure(Code.INTERNAL)
+        self._connection.engine.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
+        self._end()
+        self._connection.schedule_flush()
+
+    def _count_end_of_messages(self) -> None:
+        """Count the end of a request stream as one more message, as go-grpc-prometheus does."""
+        method = self.route.method
+        if method is not None and method.kind is Kind.BIDI_STREAM and self._request_end != _END_DELIVERED:
+            self.counts.received += 1
+
+    def _count_failure(self, code: Code | None) -> None:
+        """Count a failed call. `code` is None if the client has cancelled it."""
+        self.counts.failed[Code.CANCELED if code is None else code] += 1
+
+    def _end(self) -> None:
+        """Mark the call as closed and release its resources."""
+        connection = self._connection
+        if self.started_at:
+            clock = connection.router.clock
+            if clock is not None:
+                self.counts.ended(clock() - self.started_at)
+        self._closed = True
+        # Break the reference cycles between call and service. Otherwise thousands of short streams would be
+        # left to the garbage collector, which stops the whole process.
+        self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+        self._batch = None
+        self._batch_bytes = 0
+        self.reader = None
+        connection.request_bytes -= self.request_bytes
+        connection.shared.request_bytes -= self.request_bytes
+        if self._receiving:
+            connection.shared.stop_receiving(self)
+        connection.calls.pop(self.stream_id, None)
+        if self.deadline is not None:
+            connection.deadlines.discard(self)
+
+    def memory_of(self, size: int, part: object) -> int:
+        """Return `size`, or 0 if `part` is already queued on any connection."""
+        return 0 if self.client.memory.holds(part) else size
+
+    @property
+    def pending_bytes(self) -> int:
+        """Bytes in the current batch and in the engine's send queue for this stream."""
+        return self._batch_bytes + self._connection.engine.pending_bytes(self.stream_id)
+
+    @property
+    def closed(self) -> bool:
+        """Whether the call has ended."""
+        return self._closed
+
+    @property
+    def certificate_name(self) -> str | None:
+        """Common name in the client's certificate."""
+        return self._connection.certificate_name
+
+    @property
+    def transport(self) -> Transport | None:
+        """The client's connection."""
+        return self._connection.transport
+
+
+_failures: dict[tuple[int, str, bool], PreparedHeaders] = {}
+
+
+def _failure(code: int, message: str, after_headers: bool) -> PreparedHeaders:
+    """Return trailers with an error status. Common ones are encoded once."""
+    key = (code, message, after_headers)
+    prepared = _failures.get(key)
+    if prepared is None:
+        fields = [("grpc-status", str(int(code))), ("grpc-message", percent_encode(message))]
+        if not after_headers:
+            fields = [(":status", "200"), ("content-type", "application/grpc"), *fields]
+        prepared = prepare_headers(fields)
+        if len(message) <= _PREPARED_TEXT_MAX:
+            if len(_failures) >= _PREPARED_FAILURES_MAX:
+                _failures.clear()
+            _failures[key] = prepared
+    return prepared

@@ -1,0 +1,131 @@
+"""Plain HTTP requests over HTTP/2, passed to the handlers for HTTP/1.1.
+
+Browsers and curl use HTTP/2 over TLS, also for /health, /metrics and the JSON gateway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
+from etcdpy.api.rpc.http.multiplexed import MultiplexedRequest
+from etcdpy.net.http1.messages import Body
+from etcdpy.net.http1.request_heads import escape_non_ascii
+from etcdpy.net.http2 import ErrorCode
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from etcdpy.api.rpc.grpc.backpressure import Client
+    from etcdpy.api.rpc.port.http2_calls import GrpcConnection
+    from etcdpy.net.http2 import RequestHeaders
+
+# Above this many unread body bytes, the stream's window is not replenished until the handler reads them.
+BUFFERED_BYTES = 64 * 1024
+
+
+class Http2Request(MultiplexedRequest):
+    """An HTTP request on an HTTP/2 stream."""
+
+    __slots__ = ("_connection", "_drained", "_has_ended", "_stream_id", "_task")
+
+    def __init__(self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders) -> None:
+        fields: dict[str, str] = {}
+        for name, value in headers.fields:
+            fields.setdefault(name, value)
+        if headers.authority:
+            fields["host"] = headers.authority
+        body = Body(headers.content_length, partial(_resume_body, connection, stream_id))
+        target = escape_non_ascii(headers.path.encode("latin-1"))
+        super().__init__(headers.method, target, fields, body, connection.transport)
+        self._connection = connection
+        self._stream_id = stream_id
+        self._has_ended = False
+        self._drained = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def client(self) -> Client:
+        """The backpressure state of this request's connection."""
+        return self._connection.client
+
+    def run(self, task: asyncio.Task[None]) -> None:
+        """Set the task of the handler. It is cancelled if the client disconnects."""
+        self._task = task
+        task.add_done_callback(self._task_done)
+
+    def _task_done(self, task: asyncio.Task[None]) -> None:
+        self._has_ended = True
+        self._task = None  # break the reference cycle through a cancelled task's traceback
+        self._connection.remove_http_request(self._stream_id)
+
+    # Called by the connection.
+
+    def feed(self, data: bytes, end_stream: bool) -> None:
+        """Add data of the request body."""
+        if data:
+            self.body.feed(data)
+        if end_stream:
+            self.body.end()
+        elif self.body.buffered_bytes > BUFFERED_BYTES:
+            self._connection.engine.pause_reading(self._stream_id)
+
+    def cancel(self) -> None:
+        """Cancel the handler, because the stream was reset."""
+        if not self._has_ended:
+            self._has_ended = True
+            self.body.fail(ConnectionResetError("the client has disconnected"))
+            if self._task is not None:
+                self._task.cancel()
+
+    def resume(self) -> None:
+        """Wake a handler that is waiting in `drain`."""
+        self._drained.set()
+
+    # Called by the handler.
+
+    def _send_head(self, status: int, headers: Mapping[str, str], body: bytes | None) -> None:
+        if self._has_ended:
+            return
+        fields = [(":status", str(status)), *((name.lower(), value) for name, value in headers.items())]
+        if body is not None and status != 204:
+            fields.append(("content-length", str(len(body))))
+        has_body = body is None or (bool(body) and self.method != "HEAD")
+        self._connection.engine.send_headers(self._stream_id, fields, end_stream=not has_body)
+        if body and has_body:
+            self._connection.engine.send_data(self._stream_id, body, end_stream=True)
+        self._connection.schedule_flush()
+
+    def send(self, *pieces: bytes) -> None:
+        """Send parts of the response body."""
+        if not self._has_ended and self.method != "HEAD":
+            self._connection.engine.send_data(self._stream_id, pieces)
+            self._connection.schedule_flush()
+
+    def end(self) -> None:
+        """End a response that was sent in parts."""
+        if not self._has_ended:
+            self._connection.engine.send_data(self._stream_id, b"", end_stream=True)
+            self._connection.schedule_flush()
+
+    def abort(self) -> None:
+        """Reset the stream."""
+        if not self._has_ended:
+            self._connection.engine.reset_stream(self._stream_id, ErrorCode.INTERNAL_ERROR)
+            self._connection.schedule_flush()
+
+    async def drain(self) -> None:
+        """Wait until the client has read most of the data sent."""
+        while not self._has_ended and self._connection.engine.pending_bytes(self._stream_id) > WRITABLE_BYTES:
+            self._drained.clear()
+            await self._drained.wait()
+        if self._has_ended:
+            raise ConnectionResetError("the client has disconnected")
+
+
+def _resume_body(connection: GrpcConnection, stream_id: int) -> None:
+    """Reopen a stream's window. This is not a method, to avoid a cycle between request and body."""
+    connection.engine.resume_reading(stream_id)
+    connection.schedule_flush()

@@ -1,0 +1,87 @@
+"""The largest honest loads that docs/testing.md names pass with the default limits."""
+
+import asyncio
+import json
+
+import pytest
+
+from etcdpy import embed
+from etcdpy.api.rpc.grpc.router import Kind
+from etcdpy.api.rpc.port.listeners import HELD_BYTES_MIN
+from etcdpy.client import AsyncClient
+from etcdpy.config.settings import Config
+from tests.api.rpc.grpc_wire import PATH, pack_message, router_of
+from tests.api.rpc.harness import listening, make_port
+from tests.api.rpc.listening import GrpcPeer, Peer, run_on
+from tests.net.http2 import wire
+from tests.support.waiting import wait_until
+
+
+def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory():
+    message, calls = bytes(Config().max_request_bytes), []
+    packed = pack_message(message)
+    pieces = [packed[start : start + 16_384] for start in range(0, len(packed), 16_384)]
+
+    async def scenario():
+        router = router_of(Kind.UNARY, lambda call, data: calls.append(call))
+        limits = {"request_bytes_total_max": HELD_BYTES_MIN, "response_bytes_total_max": HELD_BYTES_MIN}
+        async with listening(make_port(router, **limits)) as number:
+            peer = await GrpcPeer.connect(f"http://127.0.0.1:{number}")
+            peer.send_preface()
+            streams = []
+            for count in range(1, 41):
+                streams.append(peer.open_stream(PATH))
+                frames = [wire.body(streams[-1], piece) for piece in pieces]
+                peer.write(b"".join([*frames, wire.body(streams[-1], end=True)]))
+                await wait_until(lambda count=count: len(calls) == count)
+            for call in calls:
+                call.reply(message)
+            for stream_id in streams:
+                assert (await peer.response(stream_id)).status == (0, "")
+
+    run_on("asyncio", scenario)
+
+
+def test_hashes_of_64_revisions_wait_together():
+    async def scenario():
+        async with embed.member() as server, AsyncClient(server.client_urls[0]) as client:
+            await asyncio.gather(*(client.put("key", "") for _ in range(64)))
+            errors = []
+            for revision in range(2, 66):
+                server.api.hash_kv(revision, lambda _, error: errors.append(error))
+            await wait_until(lambda: len(errors) == 64)
+            assert errors == [None] * 64
+
+    run_on("asyncio", scenario)
+
+
+def test_the_gateway_takes_the_largest_txn_with_a_large_head():
+    puts = [{"request_put": {"key": f"{number:04}", "value": "AAAA" * 1000}} for number in range(128)]
+    compares = [{"key": "AAAA", "target": "VERSION", "result": "EQUAL", "version": 0}] * 128
+    body = json.dumps({"compare": compares, "success": puts, "failure": puts}).encode()
+    head = b"POST /v3/kv/txn HTTP/1.1\r\nHost: x\r\nCookie: %b\r\nContent-Length: %d\r\n\r\n"
+
+    async def scenario():
+        async with embed.member() as server:
+            peer = await Peer.connect(server.client_urls[0])
+            status, text = await peer.http_request(head % (b"c" * 32_768, len(body)) + body)
+            peer.close()
+            assert (status, len(json.loads(text)["responses"])) == (200, 128)
+
+    run_on("asyncio", scenario)
+
+
+@pytest.mark.slow
+def test_a_thousand_passwords_wait_together(tmp_path):
+    config = Config.for_test(tmp_path)
+    config.bcrypt_cost = 4
+
+    async def scenario():
+        async with embed.member(config) as server:
+            errors = []
+            for _ in range(1000):
+                server.api.hash_password("secret", lambda _, error: errors.append(error))
+            await wait_until(lambda: len(errors) == 1000)
+            assert errors == [None] * 1000
+
+    run_on("asyncio", scenario)

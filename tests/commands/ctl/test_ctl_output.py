@@ -1,0 +1,57 @@
+"""The output of `etcdpyctl` equals that of etcdctl 3.7, byte for byte, on etcd and on etcdpy.
+
+Several hundred commands run with both programs on both servers. `tests/support/ctl_comparison.py` runs them
+and masks the few parts of the output that cannot be equal.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.commands.ctl.command_scripts import ALARMS, SESSIONS
+from tests.support.ctl_comparison import CtlComparison, Step, start_comparison
+from tests.support.programs import without_self_maintenance
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from tests.support.programs import Kind
+
+pytestmark = pytest.mark.cluster
+
+COMMANDS_MIN = 500
+
+
+@pytest.fixture(scope="module")
+def servers(
+    reference: Kind, candidate: Kind, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[CtlComparison]:
+    with start_comparison(reference, candidate, tmp_path_factory.mktemp("servers")) as started:
+        yield started
+
+
+def check_output(servers: CtlComparison, steps: Iterable[Step]) -> None:
+    differences = []
+    for number, step in enumerate(steps, 1):
+        if difference := servers.differences(step):
+            differences.append(f"step {number}: {step.line}\n{difference}")
+    assert not differences, f"{len(differences)} commands have different output\n" + "\n".join(differences)
+
+
+@pytest.mark.parametrize("name", SESSIONS)
+def test_output_equals_etcdctl(servers: CtlComparison, name: str) -> None:
+    check_output(servers, SESSIONS[name])
+
+
+def test_output_about_alarms_equals_etcdctl(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
+    candidate = without_self_maintenance(candidate)
+    with start_comparison(reference, candidate, tmp_path, ["--quota-backend-bytes=1500000"]) as started:
+        check_output(started, ALARMS)
+
+
+def test_there_are_enough_commands() -> None:
+    commands = {(step.line, step.stdin, step.env) for steps in (*SESSIONS.values(), ALARMS) for step in steps}
+    assert len(commands) >= COMMANDS_MIN

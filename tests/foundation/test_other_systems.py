@@ -1,0 +1,94 @@
+"""The programs on Windows and macOS, as far as `tests/support/other_systems.py` simulates them."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdpy.client import Client
+from tests.support.programs import Kind, clean_environment
+from tests.support.server import Server
+
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+
+SIMULATE = (sys.executable, str(Path(__file__).parents[1] / "support" / "other_systems.py"))
+PROGRAM = """
+import asyncio, importlib, pkgutil, sys
+import etcdpy.client, etcdpy.commands.ctl, etcdpy.api.peer.srv_discovery, etcdpy.testing.pytest_plugin
+from etcdpy.client import AsyncClient, Client
+from etcdpy.commands.ctl.main import main
+
+for package in (etcdpy.client, etcdpy.commands.ctl):
+    for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
+        importlib.import_module(module.name)
+
+async def put():
+    async with AsyncClient(sys.argv[1]) as client:
+        await client.put("async", "1")
+
+asyncio.run(put())
+with Client(sys.argv[1]) as client, client.lock("a"):
+    client.put("sync", "1")
+for command in (["snapshot", "save", "db"], ["lock", "a", "true"], ["endpoint", "status"]):
+    assert main([f"--endpoints={sys.argv[1]}", *command]) == 0
+assert main([f"--endpoints={sys.argv[1]}", "--dial-timeout=30s", "doctor"]) < 2
+"""
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    """A member on macOS."""
+    with Server(Kind("macos", (*SIMULATE, "darwin", "etcdpy")), tmp_path_factory.mktemp("macos")) as running:
+        yield running
+
+
+def run(system, *arguments, directory=".", **options):
+    options.setdefault("stdout", subprocess.PIPE)
+    environment = clean_environment(PYTHONPATH=str(directory))
+    command = [*SIMULATE, system, *arguments]
+    return subprocess.run(command, env=environment, cwd=directory, stderr=subprocess.PIPE, **options)
+
+
+def test_member_on_macos_keeps_its_data(server):
+    with Client(server.endpoint) as client:
+        client.put("kept", "1")
+    assert (
+        run("darwin", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}", "defrag").returncode == 0
+    )
+    assert '"level":"error"' not in server.log
+    with Client(server.restart().endpoint) as client:
+        assert client.get("kept").value == b"1"
+
+
+@pytest.mark.parametrize("system", ["win32", pytest.param("darwin", marks=pytest.mark.slow)])
+def test_client_and_commands_run(server, system, tmp_path):
+    (tmp_path / "program.py").write_text(PROGRAM)
+    done = run(system, "program", server.endpoint, directory=tmp_path)
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert (tmp_path / "db").stat().st_size
+
+
+def test_pipes_on_windows_carry_utf8_and_may_close(server):
+    ctl = ("win32", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}")
+    done = run(*ctl, "txn", input="\r\nput grün €\r\nget grün\r\n\r\n\r\n".encode())
+    assert done.stdout == "SUCCESS\n\nOK\n\ngrün\n€\n".encode()
+    reader, writer = os.pipe()
+    os.close(reader)
+    done = run(*ctl, "get", "grün", stdout=writer)
+    os.close(writer)
+    assert (done.returncode, done.stderr) == (1, b"")
+
+
+@pytest.mark.slow
+def test_memory_is_locked_only_on_linux(tmp_path):
+    assert b"works only on Linux" in run("darwin", "etcdpy", "--memory-mlock", directory=tmp_path).stderr
+
+
+@pytest.mark.parametrize("module", ["etcdpy", "etcdpy.commands.utl.main"])
+def test_program_that_needs_unix_says_so_in_one_line(module):
+    done = run("win32", module)
+    (line,) = done.stderr.decode().splitlines()
+    assert done.returncode == 1
+    assert "needs Linux or macOS" in line

@@ -1,0 +1,48 @@
+"""Fixtures that run etcdpyctl in this process, and stage troubles on etcdpy and on etcd."""
+
+import signal
+from contextlib import ExitStack
+
+import pytest
+
+from etcdpy.commands.ctl.main import main
+from tests.operations.doctor.stage import Shared, Stage
+
+
+@pytest.fixture
+def ctl(capfd, monkeypatch):
+    """Runs the program, and returns its exit code, output and errors."""
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
+
+    def run(*arguments):
+        capfd.readouterr()
+        code = main(arguments)
+        output, errors = capfd.readouterr()
+        # If grpcio was imported before the variable was set, it logs failed handshakes.
+        return (
+            code,
+            output,
+            "".join(line for line in errors.splitlines(True) if ".cc:" not in line and "absl" not in line),
+        )
+
+    return run
+
+
+@pytest.fixture(scope="module", params=["candidate", "reference"])
+def shared(request, tmp_path_factory):
+    with ExitStack() as stack:
+        yield Shared(request.getfixturevalue(request.param), tmp_path_factory.mktemp("shared"), stack)
+
+
+@pytest.fixture
+def stage(shared, tmp_path, ctl):
+    with ExitStack() as stack:
+        yield Stage(shared, tmp_path, stack, ctl)
+
+
+@pytest.fixture
+def own_stage(candidate, tmp_path, ctl):
+    """A stage for the troubles and remedies that only etcdpy has."""
+    with ExitStack() as stack:
+        yield Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)
