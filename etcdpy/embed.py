@@ -45,7 +45,6 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.operations.console.console import Console
 from etcdpy.server import backup_settings, force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
-from etcdpy.server.background.defragmentation import defragment, is_worthwhile
 from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
@@ -59,6 +58,7 @@ from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.root_user import RootUserSetup
@@ -150,22 +150,21 @@ class Server:
             extension=V2Extension,
         )
         with explained(databases.path):
-            runtime = Runtime(config, log, cluster, platform)
+            runtime = Runtime(config, log, cluster, platform, self._fail)
         self._runtime, self._platform = runtime, platform
         self.member = runtime.member
-        self.member.on_failure = self._fail
         kernel = (
             None if config.unsafe_no_fsync else open_kernel_sync(loop.add_reader, self._loop.remove_reader)
         )
         self._disk = LogWriter(loop.call_from_thread, kernel=kernel)
-        host = LocalMemberAdapter(self.member, runtime.hashing, runtime.snapshots, databases.received)
+        host = LocalMemberAdapter(runtime, databases.received)
         self.peers = PeerPort(host, self.member, log, tls)
         transport = self.peers.transport
         # These statistics are only used by `/v2/stats`.
         statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
         host.observer = statistics
-        runtime.connect(self._disk, statistics or transport, transport, self.peers.calls)
-        self.api = host.api = runtime.api
+        runtime.connect(self._disk, statistics or transport, self.peers)
+        self.api = runtime.api
         self._console = (
             Console(config, self.api, time.time_ns, self._metric_families) if config.has_console else None
         )
@@ -197,7 +196,7 @@ class Server:
     async def serve(self) -> None:
         """Start the member, wait until it has published its attributes, then open the client port."""
         published = self._loop.create_future()
-        background = self.member.background
+        background = self._runtime.background
         background.publishing.on_published = lambda: None if published.done() else published.set_result(None)
         sources = StatusSources(self._metric_families, lambda: raft_status(self.member.node))
         if self.config.enable_distributed_tracing:
@@ -282,7 +281,7 @@ class Server:
         """
         applied: asyncio.Future[Exception | None] = self._loop.create_future()
         self.member.when_caught_up(applied.set_result)
-        self._runtime.raft_loop.wake()
+        self.member.wakeup.wake()
         await _first(applied, self.failed)
 
     async def _become_voter(self) -> None:
@@ -300,7 +299,7 @@ class Server:
 
     async def _create_root_user(self) -> None:
         made: asyncio.Future[Exception | None] = self._loop.create_future()
-        RootUserSetup(self.member, self.api, self.root_password).run(made.set_result)
+        RootUserSetup(self.member, self.api.hash_password, self.root_password).run(made.set_result)
         await _first(made, self.failed)
         error = made.result() if made.done() else None
         if error is not None:
@@ -308,7 +307,10 @@ class Server:
 
     def _metric_families(self) -> Iterator[Family]:
         """Yield all metrics except the client port's."""
-        yield from member_families(self.member, self._runtime.storage, time.time_ns() // NS_PER_S)
+        runtime = self._runtime
+        yield from member_families(
+            self.member, runtime.background, runtime.storage, time.time_ns() // NS_PER_S
+        )
         yield from self.peers.transport.metrics.families()
         lost = set(self._lost_protections)
         if self.backup is not None:
@@ -324,7 +326,9 @@ class Server:
     async def _check_data(self) -> None:
         checked: asyncio.Future[Exception | None] = self._loop.create_future()
         self.log.info("starting initial corruption check")
-        check_before_start(self.member, self.peers.calls, self._runtime.hashing, checked.set_result)
+        check_before_start(
+            self.member, self.peers.calls, self._runtime.background.hashing, checked.set_result
+        )
         error = await checked
         if error is not None:
             raise error

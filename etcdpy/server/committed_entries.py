@@ -15,22 +15,22 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChangeType
+from etcdpy.server import member_log
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.errors import NoSpace, PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.proposals import Result
-from etcdpy.server.report import member_log
 from etcdpy.server.scheduler import SLICE_S
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from etcdpy.raft.messages import Entry
+    from etcdpy.server.background.tasks import BackgroundTasks
     from etcdpy.server.member import Member
-    from etcdpy.server.proposals import PendingProposals
     from etcdpy.storage.backend import BackendError
 
 # How long a member keeps running after applying its own removal. This lets it respond to the client that
@@ -46,14 +46,27 @@ _NAME: Final = "entries"
 class CommittedEntries:
     """The queue of committed entries that are not applied yet. The first entry may be partly applied.
 
+    Args:
+        on_membership_change: called after each configuration change.
+        on_step: called after entries were applied outside a Raft loop turn.
+
     Attributes:
         waiting: the queued entries.
         rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
     """
 
-    def __init__(self, member: Member, pending: PendingProposals) -> None:
+    def __init__(
+        self,
+        member: Member,
+        background: BackgroundTasks,
+        on_membership_change: Callable[[], None],
+        on_step: Callable[[], None],
+    ) -> None:
         self._member = member
-        self._pending = pending
+        self._pending = member.inbox.pending
+        self._background = background
+        self._on_membership_change = on_membership_change
+        self._on_step = on_step
         self.waiting: deque[Entry] = deque()
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
@@ -93,7 +106,7 @@ class CommittedEntries:
             return False
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
-        self._member.report_applied()
+        self._on_step()
         return has_more
 
     def _apply_some(self) -> bool:
@@ -113,7 +126,7 @@ class CommittedEntries:
                 # consistent index must not move back, or entries would be applied twice after the next crash.
                 member.state.backend.set_consistent(member.applied_index, member.applied_term)
         if member.state.hub.pending_revisions:
-            member.background.watch_delivery.deliver()
+            self._background.watch_delivery.deliver()
         self._record(started_at, member.applied_index - first_index)
         return bool(waiting) and not self._awaits_flush
 
@@ -192,18 +205,18 @@ class CommittedEntries:
         if proposal is not None:
             member.metrics.requests.answered(kind, proposal.started_at)
         if kind == "alarm":
-            member.background.space.alarm.applied(request, entry.data)
+            self._background.space.alarm.applied(request, entry.data)
         error = result.error
         if error is not None and isinstance(error, NoSpace) and not member.state.alarms.is_active(NOSPACE):
             member_log.quota_exceeded(member.log, member.state.quota.limit_bytes)
-            member.background.space.alarm.raise_for_quota(
+            self._background.space.alarm.raise_for_quota(
                 lambda: None if proposal is None else proposal.done(result)
             )
         elif proposal is None:
             if isinstance(result.response, LargeTxnResponse):  # the proposal timed out between steps
                 result.response.close()
         elif kind == "compaction" and request.physical and error is None:
-            member.background.compactions.when_finished(lambda: proposal.done(result))
+            self._background.compactions.when_finished(lambda: proposal.done(result))
         else:
             proposal.done(result)
 
@@ -225,11 +238,9 @@ class CommittedEntries:
         member.node.apply_conf_change(change)
         member.refresh_configuration()
         if not is_covered:
-            member.on_membership_change()
+            self._on_membership_change()
         if change.node_id == member.member_id and change.type is ConfChangeType.REMOVE_NODE:
             member_log.removed(member.log)
-            member.background.call_later(
-                REMOVED_STOP_DELAY_S, lambda: member.on_failure(PermanentlyRemoved())
-            )
+            self._background.call_later(REMOVED_STOP_DELAY_S, lambda: member.on_failure(PermanentlyRemoved()))
         if proposal is not None:
             proposal.done(Result(error=error))

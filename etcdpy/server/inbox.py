@@ -22,23 +22,39 @@ PROPOSAL_OVERHEAD_BYTES: Final = 1024
 PART_BYTES: Final = 16 << 20
 
 
+class AcceptingTerm:
+    """A term in which Raft accepted proposals from this member.
+
+    Attributes:
+        heard_at: when the last message from the term's leader arrived.
+        last_index: the last log index at the end of the grace period; 0 until then.
+    """
+
+    def __init__(self, number: int, leader: int, heard_at: float) -> None:
+        self.number = number
+        self.leader = leader
+        self.heard_at = heard_at
+        self.last_index = 0
+
+
 class Inbox:
     """Entry data in proposal order, which is also the order in which the proposals time out.
 
-    Args:
-        on_taken: called with the entries that Raft has accepted.
-
     Attributes:
+        pending: all proposals that wait for their result, whether or not Raft has accepted them.
+        terms: the terms in which Raft accepted proposals, oldest first (see `server.lost_proposals`).
         requests: normal entries, which any leader may append.
         decisions: (term, data) pairs that may only be appended while this member is the leader of that term.
         changes: configuration changes, keyed by their encoded data.
         request_bytes: the memory used by `requests`.
     """
 
-    def __init__(self, pending: PendingProposals, on_taken: Callable[[list[bytes]], None]) -> None:
-        self._pending = pending
+    def __init__(self, node: RawNode, pending: PendingProposals, clock: Callable[[], float]) -> None:
+        self._node = node
+        self._clock = clock
         self._part_end = b""  # last request of the current batch; the next batch waits for its result
-        self._on_taken = on_taken
+        self.pending = pending
+        self.terms: deque[AcceptingTerm] = deque()
         self.requests: deque[bytes] = deque()
         self.decisions: list[tuple[int, bytes]] = []
         self.changes: dict[bytes, ConfChange] = {}
@@ -48,18 +64,18 @@ class Inbox:
         self.requests.append(data)
         self.request_bytes += len(data) + PROPOSAL_OVERHEAD_BYTES
 
-    def propose_requests(self, node: RawNode) -> None:
+    def propose_requests(self) -> None:
         """Pass the requests to Raft. They stay queued if Raft drops them, as during a leader change."""
         if self._part_end:
-            if self._part_end in self._pending:
+            if self._part_end in self.pending:
                 return
             self._part_end = b""
         datas = list(self.requests) if self.request_bytes <= PART_BYTES else self._first_part()
         try:
-            node.propose(datas)
+            self._node.propose(datas)
         except ProposalDropped:
             return
-        self._on_taken(datas)
+        self._accepted(datas)
         if len(datas) == len(self.requests):
             self.requests.clear()
             self.request_bytes = 0
@@ -74,35 +90,42 @@ class Inbox:
         size = 0
         for data in self.requests:
             # Do not split a repeated login from its copies, which are not in `_pending`.
-            if size >= PART_BYTES and part[-1] in self._pending and data in self._pending:
+            if size >= PART_BYTES and part[-1] in self.pending and data in self.pending:
                 break
             part.append(data)
             size += len(data) + PROPOSAL_OVERHEAD_BYTES
         return part
 
-    def propose_changes(self, node: RawNode) -> None:
+    def propose_changes(self) -> None:
         """Pass the configuration changes to Raft until it drops one."""
         try:
             for data, change in list(self.changes.items()):
-                node.propose_conf_change(change)
-                self._on_taken([data])
+                self._node.propose_conf_change(change)
+                self._accepted([data])
                 del self.changes[data]
         except ProposalDropped:
             pass
 
-    def propose_decisions(self, node: RawNode, led_term: int) -> list[bytes]:
+    def propose_decisions(self, led_term: int) -> list[bytes]:
         """Pass the leader-only proposals of `led_term` to Raft. Remove and return those of other terms."""
         current = [data for term, data in self.decisions if term == led_term != 0]
         outdated = [data for term, data in self.decisions if term != led_term or not term]
         self.decisions = []
         if current:
             try:
-                node.propose(current)
-                self._on_taken(current)
+                self._node.propose(current)
+                self._accepted(current)
             except ProposalDropped:
                 # Retry later in this term. If the term ends first, the next leader makes its own decision.
                 self.decisions = [(led_term, data) for data in current]
         return outdated
+
+    def _accepted(self, datas: list[bytes]) -> None:
+        """Record the term in which Raft has just accepted these proposals."""
+        term = self._node.term
+        self.pending.set_term(datas, term)
+        if not self.terms or self.terms[-1].number != term:
+            self.terms.append(AcceptingTerm(term, self._node.leader, self._clock()))
 
     def withdraw(self, data: bytes) -> bool:
         """Remove the oldest pending proposal if it is still queued, and return whether it was."""

@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.raft.messages import CAMPAIGN_EARLY, LEADER_TYPES
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.raft.messages import Message
-    from etcdpy.server.member import Member
+    from etcdpy.raft.raw_node import RawNode
+    from etcdpy.server.peers import Connections
 
 # The leader must also be silent for this many heartbeat intervals. A refused connection is not enough,
 # because the leader may still reach this member.
@@ -18,28 +21,31 @@ SILENT_HEARTBEATS: Final = 2
 class LeaderMonitor:
     """Monitors the leader's messages and the connections to it."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
-        self._silence_s = SILENT_HEARTBEATS * member.config.heartbeat_interval_ms / 1000
-        self._heard_at = member.clock()
+    def __init__(
+        self, node: RawNode, connections: Connections, clock: Callable[[], float], tick_s: float
+    ) -> None:
+        self._node = node
+        self._connections = connections
+        self._clock = clock
+        self._silence_s = SILENT_HEARTBEATS * tick_s
+        self._heard_at = clock()
         self._leader = 0  # the leader as of the last `report`
 
     def received(self, message: Message) -> None:
         """Record a message, before raft processes it."""
         # The second condition covers a new leader, which `_leader` only reflects after the next `report`.
         if message.from_ == self._leader or (
-            message.type in LEADER_TYPES and message.term >= self._member.node.term
+            message.type in LEADER_TYPES and message.term >= self._node.term
         ):
-            self._heard_at = self._member.clock()
+            self._heard_at = self._clock()
         if message.context == CAMPAIGN_EARLY:
             self.report()
 
     def report(self) -> None:
         """Report to Raft whether the leader is down. Called before each tick."""
-        member = self._member
-        leader = self._leader = member.node.leader
-        member.node.report_leader_gone(
-            leader not in (0, member.member_id)
-            and member.clock() - self._heard_at >= self._silence_s
-            and member.connections.is_gone(leader)
+        leader = self._leader = self._node.leader
+        self._node.report_leader_gone(
+            leader not in (0, self._node.id)
+            and self._clock() - self._heard_at >= self._silence_s
+            and self._connections.is_gone(leader)
         )

@@ -1,4 +1,4 @@
-"""Fails proposals that were lost in a leader change, instead of letting them time out.
+"""Fails proposals that have timed out, or that were lost in a leader change and need not time out.
 
 A proposal that Raft accepted in an earlier term is either in the log before the new leader's first entry, or
 not in the log at all. It is therefore lost if it is still pending after this member has applied that entry.
@@ -13,49 +13,29 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.apply.requests import kind_of
-from etcdpy.server.errors import TimeoutDueToLeaderFail
+from etcdpy.server.errors import CallerDeadline, Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail
 from etcdpy.server.proposals import Result
 
 if TYPE_CHECKING:
     from etcdpy.raft.messages import Message
+    from etcdpy.server.inbox import AcceptingTerm
     from etcdpy.server.member import Member
-    from etcdpy.server.proposals import PendingProposals
+    from etcdpy.server.peers import Connections
+    from etcdpy.server.proposals import PendingProposal
 
 _NAME: Final = "lost_proposals"
 
 
-class _Term:
-    """A term in which Raft accepted proposals from this member.
-
-    Attributes:
-        heard_at: when the last message from the term's leader arrived.
-        last_index: the last log index at the end of the grace period; 0 until then.
-    """
-
-    def __init__(self, number: int, leader: int, heard_at: float) -> None:
-        self.number = number
-        self.leader = leader
-        self.heard_at = heard_at
-        self.last_index = 0
-
-
 class LostProposals:
-    """Tracks the term in which Raft accepted each pending proposal, and fails those from past terms."""
+    """Fails the pending proposals that are too old or were accepted in a past term."""
 
-    def __init__(self, member: Member, pending: PendingProposals) -> None:
+    def __init__(self, member: Member, connections: Connections) -> None:
         self._member = member
-        self._pending = pending
-        self.terms: deque[_Term] = deque()
+        self._connections = connections
+        self._pending = member.inbox.pending
+        self.terms = member.inbox.terms
         self._lost: deque[bytes] = deque()
         self._job = member.scheduler.job(_NAME, self._fail_some, self._lost.__len__)
-
-    def handed_over(self, datas: list[bytes]) -> None:
-        """Record that Raft has just accepted these proposals."""
-        node = self._member.node
-        term = node.term
-        self._pending.set_term(datas, term)
-        if not self.terms or self.terms[-1].number != term:
-            self.terms.append(_Term(term, node.leader, self._member.clock()))
 
     def received(self, message: Message) -> None:
         """Record a message from a peer. Call this only while `terms` is not empty."""
@@ -79,11 +59,11 @@ class LostProposals:
             if self._lost:
                 self._job.wake()
 
-    def _may_still_forward(self, term: _Term) -> bool:
+    def _may_still_forward(self, term: AcceptingTerm) -> bool:
         member = self._member
         return (
             term.leader != member.member_id
-            and not member.connections.is_lost(term.leader)
+            and not self._connections.is_lost(term.leader)
             and member.clock() - term.heard_at < member.config.election_timeout_ms / 1000
         )
 
@@ -97,5 +77,42 @@ class LostProposals:
                 if kind:  # etcd counts every request that Raft accepted as a success
                     member.metrics.requests.observe(kind, member.clock() - proposal.started_at)
                 proposal.done(Result(error=TimeoutDueToLeaderFail()))
-        member.on_work()  # responses are flushed at the end of a Raft loop turn
+        member.wakeup.wake()  # responses are flushed at the end of a Raft loop turn
         return bool(self._lost)
+
+    def timeout_error(self, proposal: PendingProposal) -> Exception:
+        """Withdraw a proposal that has timed out, and return the error that etcd reports for it."""
+        member = self._member
+        member.metrics.proposals_failed += 1
+        started_at = proposal.started_at
+        is_proposed = not member.inbox.withdraw(proposal.data)
+        kind = kind_of(proposal.data)
+        if kind:
+            # etcd counts a request as failed here only if Raft never accepted it.
+            member.metrics.requests.observe(kind, member.clock() - started_at, success=is_proposed)
+        if not is_proposed:
+            return CallerDeadline()
+        found_at = member.leader_found_at
+        election_s = 2 * member.config.election_timeout_ms / 1000
+        if found_at is not None and found_at - election_s <= started_at <= found_at:
+            return TimeoutDueToLeaderFail()
+        return TimeoutDueToConnectionLost() if self._was_disconnected(started_at) else Timeout()
+
+    def _was_disconnected(self, since: float) -> bool:
+        """Return whether a connection that proposals depend on has been down at any time after `since`.
+
+        A follower needs its connection to the leader. The leader needs connections to a quorum.
+        """
+        leader, own_id = self._member.node.leader, self._member.member_id
+        if not leader:
+            return False
+
+        def is_connected(member_id: int) -> bool:
+            active_since = self._connections.active_since(member_id)
+            return active_since is not None and active_since < since
+
+        if leader != own_id:
+            return not is_connected(leader)
+        members = self._member.state.membership.members
+        connected = sum(one.id == own_id or is_connected(one.id) for one in members)
+        return connected <= len(members) // 2

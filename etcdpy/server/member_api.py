@@ -1,19 +1,17 @@
 """Implements `rpc.grpc.member_view`, the interface through which client services use a member.
 
-`Member` handles proposing and applying. Everything else is implemented here or delegated to helper classes.
-`confirm_read` is bound directly to the `Member` method, because every linearizable read calls it.
+Operations that another class implements completely are attributes bound to its methods, which saves a call.
 """
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
-from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.background.usage_scans import UsageScans
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
@@ -22,6 +20,7 @@ from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.proposals import Result
 from etcdpy.server.renewal_batches import MUST_WAIT
 from etcdpy.server.report.status import StatusReport
+from etcdpy.server.space.defragmentation import defragment
 from etcdpy.state.auth import NO_USER, AuthError
 from etcdpy.state.cluster.version import Version, is_too_old
 from etcdpy.state.lease import LeaseError, LeaseNotFound
@@ -29,37 +28,23 @@ from etcdpy.state.lease import LeaseError, LeaseNotFound
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.hashing import Hashing
-    from etcdpy.server.background.usage_scans import UsageCaller
     from etcdpy.server.logins import Logins
     from etcdpy.server.member import Member
     from etcdpy.server.membership_changes import Reconfiguration
+    from etcdpy.server.peers import PeerRequests
     from etcdpy.server.proposals import Done, RequestIds
-    from etcdpy.server.snapshots import SnapshotReader, SnapshotSender
+    from etcdpy.server.snapshots import SnapshotSender
     from etcdpy.server.space.delete_size import DeletingRequest
+    from etcdpy.server.space.space import Space
     from etcdpy.server.state import State
     from etcdpy.state.auth import AuthInfo
-    from etcdpy.state.mvcc import HashKV
     from etcdpy.storage.backend import BackendError
 
     MemberChange = (
         pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
     )
-
-
-class Forwarding(Protocol):
-    """Forwards requests to the leader."""
-
-    def renew_lease(self, lease_id: int, done: Done) -> None:
-        """Renew a lease on the leader."""
-
-    def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
-        """Look up a lease on the leader."""
-
-    def promote(self, member_id: int, token: str, done: Done) -> None:
-        """Promote a learner on the leader, using the caller's auth token."""
 
 
 class MemberApi:
@@ -73,7 +58,8 @@ class MemberApi:
         self,
         member: Member,
         reconfiguration: Reconfiguration,
-        forwarding: Forwarding,
+        forwarding: PeerRequests,
+        space: Space,
         snapshots: SnapshotSender,
         hashing: Hashing,
         logins: Logins,
@@ -81,17 +67,14 @@ class MemberApi:
         self._member = member
         self._reconfiguration = reconfiguration
         self._forwarding = forwarding
-        self._snapshots = snapshots
-        self._hashing = hashing
+        self._space = space
         self.work = member.scheduler
         self._listings = Listings(member.scheduler)
         self.config = member.config
         self.cluster_id = member.cluster_id
         self.member_id = member.member_id
         self.request_ids: RequestIds = member.request_ids
-        self._downgrades = Downgrades(member)
         self._status = StatusReport(member)
-        self._usage_scans = UsageScans(member)
         self._checked_version: Version | None = None
         self._is_capable = True
         self.state: State = member.state
@@ -102,6 +85,10 @@ class MemberApi:
         self.confirm_read = member.confirm_read
         self.authenticate = logins.authenticate
         self.hash_password = logins.hash_password
+        self.scan_usage = UsageScans(member).add
+        self.hash = hashing.hash
+        self.hash_kv = hashing.hash_kv
+        self.open_snapshot = snapshots.open
 
     @property
     def raft_term(self) -> int:
@@ -161,21 +148,21 @@ class MemberApi:
         # A signed token may be newer than the permissions that this member has applied.
         if state.auth.is_enabled and info.revision <= state.auth.revision:
             state.applier.check_allowed(request_kind, request, info)
-        if request_kind.needs_space and not self._member.background.space.volumes.admit(request):
+        if request_kind.needs_space and not self._space.volumes.admit(request):
             raise NoSpace
 
     def has_space(self, request: SizedRequest) -> bool:
         """Return whether the request fits within the quota. If not, propose the NOSPACE alarm."""
-        member, state = self._member, self.state
+        state = self.state
         if state.quota.fits_any_request or state.quota.fits(request):
             return True
         if not state.alarms.is_active(NOSPACE):
-            member.background.space.alarm.raise_for_quota()
+            self._space.alarm.raise_for_quota()
         return False
 
     def check_room_to_delete(self, request: DeletingRequest) -> None:
         """Raise NoRoomToDelete if there is not enough disk space for the request's tombstones."""
-        self._member.background.space.volumes.check_delete(request)
+        self._space.volumes.check_delete(request)
 
     # Cluster.
 
@@ -208,7 +195,7 @@ class MemberApi:
 
     def downgrade(self, request: pb.DowngradeRequest, done: Done) -> None:
         """Validate, enable or cancel a downgrade."""
-        self._downgrades.answer(request, done)
+        Downgrades(self._member).answer(request, done)
 
     # Leases.
 
@@ -376,19 +363,3 @@ class MemberApi:
             done(Result(pb.DefragmentResponse(), error))
 
         defragment(member.state.backend, member.log, member.clock, ended)
-
-    def scan_usage(self, request: UsageRequest, caller: UsageCaller) -> None:
-        """Measure the database's space usage, in short steps."""
-        self._usage_scans.add(request, caller)
-
-    def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
-        """Hash the whole backend, in short steps."""
-        self._hashing.hash(done)
-
-    def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
-        """Hash all keys at a revision, in short steps."""
-        self._hashing.hash_kv(revision, done)
-
-    def open_snapshot(self, done: Callable[[SnapshotReader | None, Exception | None], None]) -> None:
-        """Create a snapshot of everything that has been applied."""
-        self._snapshots.open(done)

@@ -7,7 +7,7 @@ entry is applied.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
@@ -26,7 +26,7 @@ from etcdpy.server.proposals import Result
 from etcdpy.state.cluster.bootstrap import new_member
 from etcdpy.state.cluster.member import ChangeContext, encode_context
 from etcdpy.state.cluster.member import Member as ClusterMember
-from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
+from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, quorum
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import Connections
     from etcdpy.server.proposals import Done
 
 # A member counts as connected after its connection has lasted this long.
@@ -52,19 +53,6 @@ _REASONS: dict[type[Exception], str] = {
     CallerCanceled: "context canceled",
     ProposalDropped: "raft proposal dropped",
 }
-
-
-class Connections(Protocol):
-    """State of the connections to the other members."""
-
-    def active_since(self, member_id: int) -> float | None:
-        """Return when the connection to a member was established (local clock), or None if it is down."""
-
-    def is_lost(self, member_id: int) -> bool:
-        """Return whether a previously connected member is now unreachable."""
-
-    def is_gone(self, member_id: int) -> bool:
-        """Return whether a member's port refuses connections and no connection to it is open."""
 
 
 class Reconfiguration:
@@ -230,6 +218,3 @@ class Reconfiguration:
             since = self._connections.active_since(member_id)
             count += member_id == self._member.member_id or (since is not None and now - since >= CONNECTED_S)
         return count
-
-
-__all__ = ["Connections", "MembershipError", "Reconfiguration"]

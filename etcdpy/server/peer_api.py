@@ -31,10 +31,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.raft.messages import Message as RaftMessage
-    from etcdpy.server.background.hashing import Hashing
-    from etcdpy.server.member import Member
-    from etcdpy.server.member_api import MemberApi
     from etcdpy.server.proposals import Response, Result
+    from etcdpy.server.runtime import Runtime
     from etcdpy.state.mvcc import HashKV
 
     Respond = Callable[[int, bytes], None]
@@ -53,18 +51,13 @@ class MessageObserver(Protocol):
 
 
 class PeerApi:
-    """Implements `peer.local_member.LocalMember`, except for the transfer of snapshots.
+    """Implements `peer.local_member.LocalMember`, except for the transfer of snapshots."""
 
-    Attributes:
-        api: set after construction.
-    """
-
-    api: MemberApi
     observer: MessageObserver | None = None
 
-    def __init__(self, member: Member, hashing: Hashing) -> None:
-        self.member = member
-        self._hashing = hashing
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime  # not connected yet, because `Runtime.connect` needs the peer port
+        self.member = member = runtime.member
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
@@ -80,7 +73,7 @@ class PeerApi:
 
     def _step(self, message: RaftMessage) -> None:
         try:
-            self.member.step(message)
+            self._runtime.raft_loop.step(message)
         except LogDiverged as error:
             self.member.fail("this member's log has diverged from the committed log", error)
 
@@ -89,20 +82,20 @@ class PeerApi:
         if self.observer is not None:
             self.observer.unreachable(member_id)
         self.member.run(lambda: self.member.node.report_unreachable(member_id))
-        self.member.on_work()
+        self.member.wakeup.wake()
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
         """Report to raft whether a snapshot has reached a member."""
-        member = self.member
-        member.outgoing_snapshots -= 1
+        member, transfers = self.member, self._runtime.background.transfers
+        transfers.running -= 1
         if ok:
-            member.snapshot_sent_at = member.clock()
+            transfers.sent_at = member.clock()
             # After installing a snapshot of more than 5000 entries, etcd rejects all proposals until it
             # applies an entry, because its applied index does not include the snapshot. Send it a no-op
             # entry.
             member.propose_empty()
         member.run(lambda: member.node.report_snapshot(member_id, ok))
-        member.on_work()
+        member.wakeup.wake()
 
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member has been permanently removed from the cluster."""
@@ -141,7 +134,7 @@ class PeerApi:
 
     def space_json(self) -> bytes:
         """Return the body of GET /etcdpy/space."""
-        return self.member.background.space.report().encode()
+        return self._runtime.background.space.report().encode()
 
     def hash_kv(self, revision: int, done: Respond) -> None:
         """Handle GET /members/hashkv. Call `done(status, body)`."""
@@ -160,7 +153,7 @@ class PeerApi:
             shown = {name: value for name, value in fields.items() if value}
             done(200, json.dumps(shown, separators=(",", ":")).encode())
 
-        self._hashing.hash_kv(revision, hashed)
+        self._runtime.background.hashing.hash_kv(revision, hashed)
 
     def downgrade_enabled(self, done: Respond) -> None:
         """Handle GET /downgrade/enabled. Call `done(status, body)`."""
@@ -189,7 +182,7 @@ class PeerApi:
             return
 
         def renew() -> None:
-            self.api.renew_lease_here(
+            self._runtime.api.renew_lease_here(
                 request.ID, lambda result: _answer_lease(result, done), lambda: _answer_not_primary(done)
             )
 
@@ -210,11 +203,11 @@ class PeerApi:
             done(503, b"not a primary lessor")
 
         def renew() -> None:
-            done(200, renewal_batches.encode([self.api.renew_lease_now(one) for one in lease_ids]))
+            done(200, renewal_batches.encode([self._runtime.api.renew_lease_now(one) for one in lease_ids]))
 
         def caught_up(error: Exception | None) -> None:
             if error is None:
-                self.api.at_leader(renew, refuse, refuse)
+                self._runtime.api.at_leader(renew, refuse, refuse)
             else:
                 refuse()
 
@@ -245,7 +238,7 @@ class PeerApi:
                 response = LeaseInternalResponse(LeaseTimeToLiveResponse=response)
             _answer_lease(result, done, response)
 
-        self._call_as_leader(lambda: self.api.lease_time_to_live(request, answered), done)
+        self._call_as_leader(lambda: self._runtime.api.lease_time_to_live(request, answered), done)
 
     def _call_as_leader(self, action: Callable[[], None], done: Respond, *, at_once: bool = False) -> None:
         """Call `action` if this member is the leader and its lessor is the primary.
@@ -293,7 +286,7 @@ class PeerApi:
             except AuthError:
                 done(500, UNKNOWN_ERROR)
                 return
-        self.api.change_members(pb.MemberPromoteRequest(ID=member_id), promoted, token)
+        self._runtime.api.change_members(pb.MemberPromoteRequest(ID=member_id), promoted, token)
 
 
 def _answer_not_primary(done: Respond) -> None:

@@ -25,8 +25,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.server.scheduler import Scheduler
-    from etcdpy.server.startup.databases import Databases
     from etcdpy.state.auth import Tokens
+    from etcdpy.storage.backend import Backend
+    from etcdpy.storage.backend.metrics import BackendMetrics
     from etcdpy.storage.backend.volume import Volume
 
 T = TypeVar("T")
@@ -96,6 +97,33 @@ class StatePlatform(Protocol):
     scheduler: Scheduler
     limits: Limits
     extension: type[Extension]
+
+
+class Databases(Protocol):
+    """Opens and replaces a member's database. The simulator has its own implementation."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no database yet."""
+        ...
+
+    def open(self, metrics: BackendMetrics | None = None) -> Backend:
+        """Open or create the database.
+
+        Args:
+            metrics: existing counters to keep using.
+        """
+        ...
+
+    def install(self, index: int) -> None:
+        """Replace the database, which must not be open, with that of the received snapshot at `index`.
+
+        Raises:
+            OSError: there is no such database.
+        """
+
+    def clean(self, up_to_index: int | None = None) -> None:
+        """Remove received databases that were not installed: all, or those up to an index."""
 
 
 class Timer(Protocol):

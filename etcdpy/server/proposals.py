@@ -51,6 +51,10 @@ class Result:
 Done = Callable[[Result], None]
 
 
+def ignore_result(result: Result) -> None:
+    """The callback for a proposal whose result is not needed."""
+
+
 class RequestIds:
     """Generates request IDs (uint64) and lease IDs (positive int64) that are unique in the cluster.
 
@@ -111,7 +115,7 @@ class PendingProposals:
     """
 
     def __init__(self, timeout_s: float) -> None:
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         self._by_data: dict[bytes, PendingProposal] = {}
 
     def __len__(self) -> int:
@@ -150,7 +154,7 @@ class PendingProposals:
         """Fail the proposals that are older than the timeout."""
         while self._by_data:
             oldest = next(iter(self._by_data.values()))
-            if now - oldest.started_at < self._timeout_s:
+            if now - oldest.started_at < self.timeout_s:
                 return
             del self._by_data[oldest.data]
             oldest.done(Result(error=make_error(oldest)))

@@ -1,4 +1,4 @@
-"""The loop that processes Raft's output: persist it, send its messages, apply the committed entries.
+"""Drives Raft: passes it requests, messages and ticks, then saves, sends and applies its output.
 
 Raft returns its output as one `Ready` at a time. While the new entries of a `Ready` are being saved, its
 committed entries are applied, and new requests accumulate for the next `Ready`. A leader sends its messages
@@ -8,75 +8,185 @@ acknowledge that the entries are on its disk.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.raft.messages import Role
+from mypy_extensions import mypyc_attr
+
+from etcdpy.raft.messages import MessageType, Role
+from etcdpy.server import member_log
+from etcdpy.server.apply.repeated_logins import repeat_forwarded_login
+from etcdpy.server.committed_entries import CommittedEntries
+from etcdpy.server.errors import LeaderChanged
+from etcdpy.server.forwarded_proposals import ForwardedProposals
+from etcdpy.server.leader_monitor import LeaderMonitor
+from etcdpy.server.lost_proposals import LostProposals
+from etcdpy.server.proposals import Result
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from etcdpy.raft.messages import Message, Ready
+    from etcdpy.raft.messages import Message, Ready, Snapshot, SoftState
+    from etcdpy.server.background.tasks import BackgroundTasks
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import Peers, Transport
+    from etcdpy.server.state import State
+
+# Backpressure: new proposals wait while more than this many committed entries are unapplied.
+UNAPPLIED_ENTRIES_MAX: Final = 5000
+# With more unapplied entries than this, a follower drops incoming appends to bound the size of its log.
+UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
+# A heartbeat is late when this many intervals have passed since the last one.
+LATE_HEARTBEATS: Final = 2
+# With more operations than this queued behind the running flush, the backend is overloaded and new writes
+# wait.
+OVERLOAD_OPERATIONS: Final = 400_000
 
 
-class Transport(Protocol):
-    """Sends raft messages to the other members."""
-
-    def send(self, messages: Sequence[Message]) -> None:
-        """Send the messages. Never blocks; messages may be lost."""
-
-
+@mypyc_attr(allow_interpreted_subclasses=True)
 class RaftLoop:
-    """Processes the raft output of one member. Everything here runs on the event loop.
+    """Drives the Raft node of one member. Everything here runs on the event loop.
 
     After the member has stopped, no further output is processed. A save in progress still reaches the disk.
+
+    Args:
+        install_snapshot: replaces the database with a received snapshot and returns the new state.
+
+    Attributes:
+        on_turn_end: called after each turn, so that connections flush their responses together.
     """
 
     def __init__(
         self,
         member: Member,
+        background: BackgroundTasks,
         storage: RaftStorage,
         disk: Disk,
         transport: Transport,
+        peers: Peers,
+        install_snapshot: Callable[[Snapshot], State],
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
         self._member = member
+        self._background = background
         self._storage = storage
         self._disk = disk
         self._transport = transport
-        self._call_soon = call_soon
-        self._is_scheduled = False
+        self._peers = peers
+        self._connections = connections = peers.transport
+        self._install_snapshot = install_snapshot
+        node, clock, tick_s = member.node, member.clock, member.config.heartbeat_interval_ms / 1000
+        self._leader_monitor = LeaderMonitor(node, connections, clock, tick_s)
+        self._lost = LostProposals(member, connections)
+        self._forwarded = ForwardedProposals(node, clock, member.config.election_timeout_ms / 1000)
+        self.committed = CommittedEntries(member, background, peers.update_peers, self.report_applied)
+        self._leader = 0
+        self._ticked_at = clock()
+        self._late_s = LATE_HEARTBEATS * tick_s
+        self._is_overloaded = False  # whether backend flushes are so far behind that new writes must wait
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
         self._held_messages: Sequence[Message] = ()
-        self.on_turn_end: Callable[[], None] = _nothing
-        """Called after each turn, so that connections flush their responses together."""
-        member.on_work = self.wake
-        member.on_applied = self._applied
+        self.on_turn_end: Callable[[], None] = lambda: None
+        member.wakeup.listen(partial(call_soon, self._run_turn))
 
-    def wake(self) -> None:
-        """Schedule a loop turn, unless one is already scheduled or a save is in progress.
+    # Raft's input.
 
-        The turn runs after the event loop has read all available requests, so they share one batch.
-        """
-        if not self._is_scheduled and self._saving is None and not self._member.is_stopped:
-            self._is_scheduled = True
-            self._call_soon(self._run_turn)
+    def step(self, message: Message) -> None:
+        """Process a Raft message from a peer."""
+        member = self._member
+        if member.is_stopped:
+            return
+        self._leader_monitor.received(message)
+        if self._lost.terms:
+            self._lost.received(message)
+        if message.type is MessageType.PROP:
+            is_repeated = member.state.membership.may_include_3_5
+            self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
+        elif (
+            message.type is MessageType.APP
+            and len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+        ):
+            return  # drop it; the leader will resend the entries
+        else:
+            member.node.step(message)
+        member.wakeup.wake()
 
     def tick(self) -> None:
-        """Tick the member. Called once per heartbeat interval."""
-        if not self._member.is_stopped:
-            self._member.tick()
-            self.wake()
+        """Advance Raft's clock, process timeouts and run the tasks. Called once per heartbeat interval."""
+        member = self._member
+        if member.is_stopped:
+            return
+        self._leader_monitor.report()
+        member.quorum_contact.mark()
+        member.node.tick()
+        now = member.clock()
+        self._count_late_heartbeats(now)
+        member.inbox.pending.expire(now, self._lost.timeout_error)
+        self._lost.check()
+        self._forwarded.expire()
+        member.reads.expire(now)
+        self._request_read_index(member.reads.retry(now))
+        member.check_transfers(now)
+        self._background.tick(now)
+        backend = member.state.backend
+        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and its own proposal must get
+        # through.
+        self._is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS and backend.lack_of_room is None
+        member.wakeup.wake()
+
+    def _count_late_heartbeats(self, now: float) -> None:
+        """Count heartbeats that were late because the process was paused or busy."""
+        last, self._ticked_at = self._ticked_at, now
+        if now - last > self._late_s and self._member.is_leader:
+            self._member.metrics.late_heartbeats += len(self._member.state.membership.members) - 1
+
+    def _request_read_index(self, context: bytes | None) -> None:
+        if context is not None:
+            self._member.node.read_index(context)
+
+    def next_ready(self) -> Ready | None:
+        """Pass the queued requests to Raft, and return Raft's next output, if any."""
+        member = self._member
+        node, inbox = member.node, member.inbox
+        if self._forwarded.held:
+            self._forwarded.release()
+        if inbox.decisions:
+            for data in inbox.propose_decisions(member.led_term):
+                if (proposal := inbox.pending.take(data)) is not None:
+                    proposal.done(Result(error=LeaderChanged()))
+        if inbox.requests and (node.leader == member.member_id or self._can_forward()):
+            # Backpressure: hold new writes while many earlier ones are unapplied or unflushed.
+            is_behind = self._is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
+            if not is_behind:
+                inbox.propose_requests()
+        if inbox.changes and (node.leader == member.member_id or self._can_forward()):
+            inbox.propose_changes()
+        if member.reads.arrived:
+            self._request_read_index(member.reads.next_round(member.clock()))
+        if node.lagging_followers:
+            self._background.catch_up.wake()
+        return node.ready() if node.has_ready() else None
+
+    def _can_forward(self) -> bool:
+        """Return whether a proposal can be forwarded to a reachable leader.
+
+        Messages to a leader that has just died would be lost. Proposals kept in the inbox go to the next
+        leader instead.
+        """
+        leader = self._member.node.leader
+        return leader != 0 and not self._connections.is_lost(leader)
+
+    # Raft's output.
 
     def _run_turn(self) -> None:
         """Process one `Ready` after another, until raft has no more output or a save is in progress."""
-        self._is_scheduled = False
         member = self._member
-        member.committed.rows_left = member.scheduler.rows_max
+        member.wakeup.is_scheduled = False
+        self.committed.rows_left = member.scheduler.rows_max
         while self._saving is None and not member.is_stopped:
-            ready = member.next_ready()
+            ready = self.next_ready()
             if ready is None:
                 break
             job = self._storage.save_job(ready)
@@ -88,10 +198,11 @@ class RaftLoop:
                     held_messages = ready.messages
             if job is not None and not self._disk.submit(job, self._saved):
                 self._saving, self._held_messages = ready, held_messages
+                member.wakeup.is_saving = True
             elif held_messages:
                 self._transport.send(held_messages)
             if ready.snapshot is None:
-                member.apply(ready)
+                self.apply(ready)
             if self._saving is None:
                 self._finish(ready)
         self.on_turn_end()
@@ -99,6 +210,7 @@ class RaftLoop:
     def _saved(self, failure: Exception | None) -> None:
         """Continue after an asynchronous save has finished."""
         ready, self._saving = self._saving, None
+        self._member.wakeup.is_saving = False
         assert ready is not None, "no save was in progress"
         if failure is not None:
             # No later entry may be acknowledged after a failed write.
@@ -114,21 +226,64 @@ class RaftLoop:
         member = self._member
         if ready.snapshot is not None:
             # The state may only be replaced after the snapshot is recorded in the WAL.
-            member.apply(ready)
+            self.apply(ready)
         member.node.advance(ready, member.applied_index)
         if member.applied_index > self._reported_index:
             self._reported_index = member.applied_index
-            member.background.entries_applied()
+            self._background.entries_applied()
 
-    def _applied(self) -> None:
-        """Report entries that were applied outside a loop turn. During a save, `_finish` reports them."""
+    def apply(self, ready: Ready) -> None:
+        """Process a `Ready`: leader change, received snapshot, read indexes and committed entries."""
         member = self._member
+        if ready.soft_state is not None:
+            self._leadership_changed(ready.soft_state)
+        if ready.snapshot is not None:
+            self._replace_state(ready.snapshot)
+        for read_state in ready.read_states:
+            member.reads.confirm(read_state.context, read_state.index)
+        if ready.committed_entries:
+            self.committed.add(ready.committed_entries)
+        if self._lost.terms and self._lost.terms[0].number < member.applied_term:
+            self._lost.check()
+        if member.reads.confirmed:
+            member.reads.release(member.applied_index)
+
+    def report_applied(self) -> None:
+        """Report entries that were applied outside a turn. During a save, `_finish` reports them to Raft."""
+        member = self._member
+        member.reads.release(member.applied_index)
+        self._lost.check()
         if self._saving is None and member.applied_index > self._reported_index and not member.is_stopped:
             self._reported_index = member.applied_index
             member.node.applied_to(member.applied_index)
-            member.background.entries_applied()
-            self.wake()
+            self._background.entries_applied()
+            member.wakeup.wake()
 
+    def _replace_state(self, snapshot: Snapshot) -> None:
+        """Replace the state with a received snapshot, which is already on disk and recorded in the WAL."""
+        member = self._member
+        assert snapshot.index > member.applied_index, (snapshot.index, member.applied_index)
+        member.metrics.installing_snapshot = 1
+        member.state = self._install_snapshot(snapshot)
+        member.metrics.installing_snapshot = 0
+        member.applied_index, member.applied_term = snapshot.index, snapshot.term
+        self.committed.skip_to(snapshot.index)
+        member.refresh_configuration()
+        self._background.state_replaced()
+        self._peers.reset_peers()
 
-def _nothing() -> None:
-    """Default callback: does nothing."""
+    def _leadership_changed(self, soft_state: SoftState) -> None:
+        member, now = self._member, self._member.clock()
+        member_log.leader_changed(member.log, soft_state, member.node.term)
+        if soft_state.leader != self._leader:
+            if soft_state.leader:
+                member.metrics.leader_changes += 1
+                member.leader_found_at = now
+                # The previous leader may have lost the request for a read index.
+                self._request_read_index(member.reads.retry(now, at_once=True))
+            self._leader = soft_state.leader
+        if not member.is_leader:
+            member.state.lessor.demote()
+        if soft_state.leader:
+            self._background.leader_found()
+        self._peers.calls.leader_changed(soft_state.leader)

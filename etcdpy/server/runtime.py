@@ -7,24 +7,18 @@ random numbers), so the simulator tests the code that runs in production.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.foundation.durations import duration_text
-from etcdpy.server.background.cluster_version import PeerVersions
-from etcdpy.server.background.corruption_check import CorruptionMonitor, PeerHashes
-from etcdpy.server.background.hashing import Hashing
 from etcdpy.server.background.tasks import BackgroundTasks
 from etcdpy.server.errors import PermanentlyRemoved
 from etcdpy.server.extension import CorruptExtension
 from etcdpy.server.logins import Logins
 from etcdpy.server.member import Member
-from etcdpy.server.member_api import Forwarding, MemberApi
+from etcdpy.server.member_api import MemberApi
 from etcdpy.server.membership_changes import Reconfiguration
-from etcdpy.server.proposals import RequestIds
 from etcdpy.server.raft_loop import RaftLoop
 from etcdpy.server.snapshots import SnapshotSender
-from etcdpy.server.space.reports import PeerSpace
-from etcdpy.server.space.space import Space
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.membership import CorruptMembership
@@ -38,19 +32,14 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.disk.log_writer import Disk
-    from etcdpy.server.membership_changes import Connections
+    from etcdpy.server.peers import Peers, Transport
     from etcdpy.server.platform import Platform
-    from etcdpy.server.raft_loop import Transport
     from etcdpy.server.state import State
     from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000
 # Work that blocks the event loop for longer than this is logged.
 BLOCKED_S = 0.1
-
-
-class PeerCalls(Forwarding, PeerVersions, PeerHashes, PeerSpace, Protocol):
-    """Sends requests other than raft messages to the other members. `peer.calls` implements it."""
 
 
 class Runtime:
@@ -60,11 +49,17 @@ class Runtime:
 
     Args:
         cluster: the cluster that the member bootstraps or joins; None for a member with existing data.
-        member_type: the member's class. The simulator's subclass reports its steps to the checkers.
+        on_failure: see `Member.on_failure`.
     """
 
-    api: MemberApi
+    background: BackgroundTasks
     raft_loop: RaftLoop
+    snapshots: SnapshotSender
+    api: MemberApi
+
+    # The simulator replaces these with subclasses that report their steps to its checkers.
+    member_type = Member
+    loop_type = RaftLoop
 
     def __init__(
         self,
@@ -72,53 +67,37 @@ class Runtime:
         log: Logger,
         cluster: Cluster | None,
         platform: Platform,
-        member_type: type[Member] = Member,
+        on_failure: Callable[[Exception], None],
     ) -> None:
         self._platform = platform
         parts = bootstrap(config, log, cluster, platform)
         self.storage = parts.storage
         self._force_flag = parts.force_flag
-        self.member = member_type(
-            config,
-            parts.identity,
-            parts.node,
-            parts.state,
-            RequestIds(parts.identity.member_id, platform.unix_ns() // 1_000_000),
-            platform,
-            log,
+        self.member = self.member_type(
+            config, parts.identity, parts.node, parts.state, parts.history, platform, log, on_failure
         )
-        self.member.history = parts.history
         platform.loop.attach(self.member.run)
         platform.scheduler.guard = self._run_job
-        self.member.install_snapshot = self._install_snapshot
-        self.hashing = Hashing(self.member)
-        self.snapshots = SnapshotSender(self.member, platform.loop, platform.worker)
 
-    def connect(self, disk: Disk, transport: Transport, connections: Connections, calls: PeerCalls) -> None:
-        """Create the components that depend on the peer connections or the WAL writer."""
-        member, platform = self.member, self._platform
-        member.connections = connections
-        self.raft_loop = RaftLoop(member, self.storage, disk, transport, platform.loop.call_soon)
-        corruption = CorruptionMonitor(member, calls, self.hashing)
-        space = Space(member, self.storage, calls, platform)
-        member.background = BackgroundTasks(
-            member, self.storage, disk, platform, calls, corruption, space, self._force_flag
+    def connect(self, disk: Disk, transport: Transport, peers: Peers) -> None:
+        """Create the components that depend on the WAL writer or on the peer port, which needs `member`."""
+        member, platform, storage, loop = self.member, self._platform, self.storage, self._platform.loop
+        self.background = tasks = BackgroundTasks(member, storage, disk, platform, peers, self._force_flag)
+        self.raft_loop = self.loop_type(
+            member, tasks, storage, disk, transport, peers, self._install_snapshot, loop.call_soon
         )
-        self.api = MemberApi(
-            member,
-            Reconfiguration(member, connections, lambda: platform.unix_ns() // NS_PER_S),
-            calls,
-            self.snapshots,
-            self.hashing,
-            Logins(member, platform.login_worker, platform.login_threads),
-        )
+        space = tasks.space
+        self.snapshots = SnapshotSender(member, loop, platform.worker, lambda: space.volumes.writable_bytes)
+        changes = Reconfiguration(member, peers.transport, lambda: platform.unix_ns() // NS_PER_S)
+        logins = Logins(member, platform.login_worker, platform.login_threads)
+        self.api = MemberApi(member, changes, peers.calls, space, self.snapshots, tasks.hashing, logins)
 
     def start(self) -> None:
         """Start the ticks. A member that was removed before its last shutdown fails immediately."""
         if self.member.state.membership.is_removed(self.member.member_id):
             self.member.on_failure(PermanentlyRemoved())
         self._tick_at(self._platform.clock())
-        self.raft_loop.wake()
+        self.member.wakeup.wake()
         # The raft loop's first turn applies the configuration, so it runs before the campaign.
         self._platform.loop.call_soon(self._maybe_campaign)
 
@@ -154,14 +133,14 @@ class Runtime:
         """Campaign at once if this member is the only voter, instead of after an election timeout."""
         if self.member.node.is_alone and not self.member.leader_id:
             self.member.node.campaign()
-            self.raft_loop.wake()
+            self.member.wakeup.wake()
 
     def skip_ticks(self) -> None:
         """Fast-forward the first election timeout once a starting member has reached its peers."""
         if not self.member.leader_id:
             for _ in range(self.member.config.election_ticks - 2):
                 self.member.node.tick()
-            self.raft_loop.wake()
+            self.member.wakeup.wake()
 
     def _install_snapshot(self, snapshot: Snapshot) -> State:
         """Replace the backend with the received database, and return the state built on it."""

@@ -44,7 +44,7 @@ def left(server: embed.Server) -> int:
 
 def pass_time(server: embed.Server) -> None:
     """Run the background tasks of the member as if some time had passed."""
-    server.member.background.tick(time.monotonic() + LATER_S)
+    server._runtime.background.tick(time.monotonic() + LATER_S)
 
 
 @pytest.mark.parametrize("gate", [True, False])

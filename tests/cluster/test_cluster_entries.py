@@ -30,7 +30,7 @@ UNKNOWN_KIND = encode_varint(20_000 << 3 | 2) + b"\0"
 def commit(leader: embed.Server, *entries: bytes) -> None:
     """Propose entries without any checks, like a follower that forwards them to the leader."""
     leader.member.node.propose(list(entries))
-    leader.member.on_work()
+    leader.member.wakeup.wake()
 
 
 def request_ids(server: embed.Server) -> int:

@@ -19,7 +19,6 @@ from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from etcdpy.server import member
-from etcdpy.server.background.hashing import Hashing
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.state.cluster.urls import Url
@@ -215,8 +214,7 @@ def test_lease_is_renewed_without_waiting_if_the_feature_gate_is_on(
             waits: list[object] = []
             monkeypatch.setattr(server.member, "when_caught_up", waits.append)
             answers: list[int] = []
-            peering = PeerApi(server.member, Hashing(server.member))
-            peering.api = server.api
+            peering = PeerApi(server._runtime)
             for lease in (7, 8):
                 data = pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()
                 peering.renew_lease(data, lambda status, body: answers.append(status))

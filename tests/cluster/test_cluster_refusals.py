@@ -53,7 +53,9 @@ def write_during_a_lost_connection() -> Result:
     leader = members.elect()
     members.run_for(3 * leader.member.config.election_timeout_ms / 1000)  # else the election is the reason
     follower, _ = members.others(leader)
-    follower.member.connections = ReconnectedPeers(follower.member.clock() + TICK_S)
+    follower.raft_loop._connections = follower.raft_loop._lost._connections = ReconnectedPeers(
+        follower.member.clock() + TICK_S
+    )
     members.disconnect(follower, leader)
     results: list[Result] = []
     follower.member.propose("put", pb.PutRequest(key=b"k").SerializeToString(), results.append)

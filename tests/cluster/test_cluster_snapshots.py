@@ -71,9 +71,9 @@ def test_snapshot_that_arrives_during_a_flush_leaves_no_task_unfinished(tmp_path
             leader = leader_of(servers)
             assert leader is not None
             lagging = next(server for server in servers if server is not leader)
-            member, api = lagging.member, lagging.api
+            member, api, raft_loop = lagging.member, lagging.api, lagging._runtime.raft_loop
             backend: Any = member.state.backend
-            install, disk_continues = member.install_snapshot, Event()
+            install, disk_continues = raft_loop._install_snapshot, Event()
             results: list[object] = []
 
             def install_during_flush(snapshot: Snapshot) -> State:
@@ -83,7 +83,7 @@ def test_snapshot_that_arrives_during_a_flush_leaves_no_task_unfinished(tmp_path
                 disk_continues.set()
                 return install(snapshot)
 
-            member.install_snapshot = install_during_flush
+            raft_loop._install_snapshot = install_during_flush
             backend._committer.submit(disk_continues.wait, lambda error: None)
             for number in range(400):
                 if number == 150:

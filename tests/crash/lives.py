@@ -88,6 +88,7 @@ class Life:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._member = server.member
+        self._compactions = server._runtime.background.compactions
 
     async def propose(self, kind: str, request: Any) -> Any:
         done: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -105,7 +106,7 @@ class Life:
 
     async def compacted(self) -> None:
         finished = asyncio.get_running_loop().create_future()
-        self._member.background.compactions.when_finished(lambda: finished.set_result(None))
+        self._compactions.when_finished(lambda: finished.set_result(None))
         await asyncio.wait_for(finished, WAIT_S)
 
     async def flushed(self) -> None:
@@ -304,7 +305,7 @@ class SelfMaintenance(Scenario):
             assert isinstance((await refused).error, NoSpace)
             acknowledge(1)
             await wait_until(
-                lambda: all(server.member.background.space.actions.counts[one] for one in MAINTENANCE)
+                lambda: all(server._runtime.background.space.actions.counts[one] for one in MAINTENANCE)
             )
             await server.stop()
 

@@ -33,12 +33,12 @@ def raise_error(*_: object) -> None:
 
 
 def fail_in_a_tick(server: embed.Server) -> None:
-    background: Any = server.member.background
+    background: Any = server._runtime.background
     background.corruption = SimpleNamespace(tick=raise_error)
 
 
 def fail_in_a_timer(server: embed.Server) -> None:
-    server.member.background.call_later(0.001, raise_error)
+    server._runtime.background.call_later(0.001, raise_error)
 
 
 def fail_after_a_flush(server: embed.Server) -> None:
@@ -78,7 +78,7 @@ def test_failed_snapshot_write_stops_the_member_and_names_the_file(tmp_path: Pat
         config.snapshot_count = 10
         server = await embed.start(config, Logger(Level.ERROR, [sink]))
         try:
-            background: Any = server.member.background
+            background: Any = server._runtime.background
             background._snapshots._storage._files.directory = tmp_path / "member" / "lock" / "below a file"
             async with asyncio.timeout(30):
                 while not server.failed.done():

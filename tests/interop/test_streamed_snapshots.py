@@ -46,7 +46,7 @@ async def snapshot_during_a_compaction(release):
     async with embed.member() as server:
         with Client(server.client_urls[0].removeprefix("http://")) as client:
             store = server.member.state.store
-            server.member.background.compactions._is_sleeping = True  # only the steps below are done
+            server._runtime.background.compactions._is_sleeping = True  # only the steps below are done
             await asyncio.to_thread(write_history, client, release)
             store.backend.flush_sync()
             while store.metrics.compacted_records < 40:

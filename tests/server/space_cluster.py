@@ -50,7 +50,7 @@ class SpaceCluster(ThreeMembers):
         return {member_id for one in self.processes for _, member_id in one.member.state.alarms.active}
 
     def cause(self, process: Process) -> Cause:
-        return process.member.background.space.alarm.cause
+        return process.runtime.background.space.alarm.cause
 
     def restart(self, process: Process) -> Process:
         process.machine.crash()
@@ -59,7 +59,7 @@ class SpaceCluster(ThreeMembers):
 
 
 def count(process: Process, action: Action) -> int:
-    return process.member.background.space.actions.counts[action]
+    return process.runtime.background.space.actions.counts[action]
 
 
 def logged(cluster: SpaceCluster, message: str) -> list[dict[str, Any]]:

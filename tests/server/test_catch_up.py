@@ -83,7 +83,7 @@ def test_a_member_whose_attributes_arrive_in_a_snapshot_does_not_wait_for_their_
     leader = cluster.elect()
     follower, _ = cluster.others(leader)
     cluster.run_for(1)
-    state, publishing = follower.member.state, follower.member.background.publishing
+    state, publishing = follower.member.state, follower.runtime.background.publishing
     publishing.is_published = False
     publishing.maybe_publish()
     follower.run_pending()

@@ -44,7 +44,7 @@ def test_revocations_that_waited_for_a_save_do_not_reach_the_next_leader() -> No
     cluster.tick(old)
     cluster.frozen = None
     for message in cluster.unread:
-        old.member.step(message)
+        old.raft_loop.step(message)
     assert not old.member.is_leader
     cluster.keep_alive(2.0)
     for process in cluster.processes:
@@ -69,8 +69,10 @@ class Forwarding:
 
 
 def api_of(process: Process, forwarding: Forwarding) -> MemberApi:
+    runtime = process.runtime
+    space, hashing = runtime.background.space, runtime.background.hashing
     unused: Any = SimpleNamespace(authenticate=None, hash_password=None)
-    return MemberApi(process.member, unused, forwarding, unused, unused, unused)
+    return MemberApi(process.member, unused, forwarding, space, runtime.snapshots, hashing, unused)
 
 
 def pause_leader(cluster: ThreeMembers) -> Process:

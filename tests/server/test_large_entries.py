@@ -7,7 +7,7 @@ import math
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server import inbox, renewal_batches
+from etcdpy.server import inbox, raft_loop, renewal_batches
 from etcdpy.server import member as member_module
 from etcdpy.server.apply import txn as txn_module
 from etcdpy.server.errors import CallerDeadline, Timeout, TooManyRequests
@@ -96,7 +96,7 @@ def test_a_new_leader_measures_leases_only_after_the_entries_before_its_term():
 
 def test_writes_wait_while_the_member_is_behind(monkeypatch):
     cluster, leader = filled()
-    monkeypatch.setattr(member_module, "UNAPPLIED_ENTRIES_MAX", 0)
+    monkeypatch.setattr(raft_loop, "UNAPPLIED_ENTRIES_MAX", 0)
     monkeypatch.setattr(member_module, "WAITING_BYTES_MAX", 20 * PROPOSAL_OVERHEAD_BYTES)
     start_delete(cluster, leader)
     last_index = leader.member.node.last_index
@@ -111,7 +111,7 @@ def test_writes_wait_while_the_member_is_behind(monkeypatch):
 )
 def test_the_largest_honest_load_of_writes_may_wait(monkeypatch, count, value_bytes):
     cluster, leader = filled()
-    monkeypatch.setattr(member_module, "UNAPPLIED_ENTRIES_MAX", 0)
+    monkeypatch.setattr(raft_loop, "UNAPPLIED_ENTRIES_MAX", 0)
     start_delete(cluster, leader)
     request, results = pb.PutRequest(key=b"key", value=bytes(value_bytes)).SerializeToString(), []
     for _ in range(count):
@@ -141,7 +141,7 @@ def test_a_write_that_has_waited_for_its_whole_timeout_is_never_applied(monkeypa
     cluster = ThreeMembers()
     leader = cluster.elect()
     with monkeypatch.context() as patched:
-        patched.setattr(member_module, "UNAPPLIED_ENTRIES_MAX", -1)
+        patched.setattr(raft_loop, "UNAPPLIED_ENTRIES_MAX", -1)
         results = start(leader, "put", pb.PutRequest(key=b"late"))
         cluster.run_until(lambda: bool(results))
     cluster.propose(leader, "put", pb.PutRequest(key=b"next"))
@@ -152,7 +152,7 @@ def test_a_write_that_has_waited_for_its_whole_timeout_is_never_applied(monkeypa
 def test_a_follower_that_is_far_behind_takes_no_entries_until_it_has_caught_up(monkeypatch):
     cluster, leader = filled()
     follower = next(one for one in cluster.processes if one is not leader).member
-    monkeypatch.setattr(member_module, "UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX", 0)
+    monkeypatch.setattr(raft_loop, "UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX", 0)
     start_delete(cluster, leader)
     cluster.run_until(lambda: follower.state.applier.is_busy)
     last_index = follower.node.last_index
@@ -180,7 +180,7 @@ def test_a_txn_that_ends_after_its_timeout_does_not_hold_up_compactions(monkeypa
     request = pb.TxnRequest(success=[{"request_range": read}, {"request_delete_range": DELETE_ALL}])
     results = start(leader, "txn", request)
     cluster.run_until(lambda: member.state.applier.is_busy)
-    member._pending.expire(math.inf, lambda proposal: Timeout())
+    member.inbox.pending.expire(math.inf, lambda proposal: Timeout())
     cluster.run_until(lambda: not member.state.applier.is_busy)
     assert isinstance(results[0].error, Timeout)
 

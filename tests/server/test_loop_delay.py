@@ -32,7 +32,9 @@ def ticking():
             if line["msg"] == "event loop was blocked"
         ],
         value=lambda name, **labels: parse(
-            exposition(member_families(process.member, process.runtime.storage, 0.0))
+            exposition(
+                member_families(process.member, process.runtime.background, process.runtime.storage, 0.0)
+            )
         ).value(name, **labels),
     )
 

@@ -46,7 +46,7 @@ def test_expiry_does_not_wait_for_a_long_heartbeat_interval():
     member, renewed_at = cluster.leader().member, cluster.clock.now
     member.config = replace(member.config, heartbeat_interval_ms=5000, election_timeout_ms=50_000)
     member.quorum_contact.is_recent = lambda: True  # as with that election timeout
-    LeaseExpiry(member).tick(renewed_at)
+    LeaseExpiry(member, cluster.leader().platform.loop).tick(renewed_at)
     cluster.pass_time(TTL_S + 3 * TICK_S)
     assert lessor.lookup(LEASE) is None
 

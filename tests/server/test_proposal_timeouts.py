@@ -51,7 +51,7 @@ def test_two_membership_changes_at_once_are_both_answered(at_leader):
         process.api.change_members(new_urls(process, number), results.append)
     run_for(cluster, process.member.request_timeout_s + 1)
     assert [type(result.error) for result in results] == [type(None), Timeout]
-    assert process.member.pending_proposals == 0
+    assert len(process.member.inbox.pending) == 0
 
 
 def test_a_decision_of_the_leader_is_withdrawn_too(monkeypatch):

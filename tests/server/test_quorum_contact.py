@@ -100,7 +100,9 @@ def test_a_forwarded_write_is_held_for_an_election_timeout_by_the_clock(waited_s
     put = pb.PutRequest(key=b"k").SerializeToString()
     data = wrap_request("put", put, follower.member.request_ids.next_encoded(), "", 0)
     entries = [Entry(0, 0, EntryType.NORMAL, data)]
-    leader.member.step(Message(MessageType.PROP, to=leader.node.id, from_=follower.node.id, entries=entries))
+    leader.raft_loop.step(
+        Message(MessageType.PROP, to=leader.node.id, from_=follower.node.id, entries=entries)
+    )
     cluster.pass_time(waited_s)  # without ticks
     cluster.run_for(5 * TICK_S)
     assert leader.member.state.store.range(b"k").count == count

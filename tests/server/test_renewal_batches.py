@@ -39,7 +39,7 @@ def test_malformed_batch_is_refused(cluster, size):
 def test_after_a_pause_known_leases_do_not_wait_for_unapplied_entries(cluster):
     leader = cluster.leader()
     member = leader.member
-    member.committed.add = lambda entries: None  # like a large entry that takes seconds
+    leader.raft_loop.committed.add = lambda entries: None  # like a large entry that takes seconds
     member.propose("lease_grant", pb.LeaseGrantRequest(ID=8, TTL=TTL_S).SerializeToString(), lambda _: None)
     cluster.run_until(lambda: member.commit_index > member.applied_index)
     cluster.pass_time(member.config.election_timeout_ms / 1000)

@@ -69,4 +69,4 @@ def test_no_entry_of_a_login_is_proposed_after_its_timeout() -> None:
     process.raft_loop.tick()
     assert [type(result.error) for result in results] == [CallerDeadline]
     member: Any = process.member
-    assert not member._inbox.requests
+    assert not member.inbox.requests

@@ -8,7 +8,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.errors import NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space.reports import SpaceReport
+from etcdpy.server.space_report import SpaceReport
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.tally import record_bytes
 from tests.server.space_cluster import SpaceCluster, count, logged
@@ -98,7 +98,7 @@ def test_the_alarm_stays_while_a_reachable_member_may_be_full(report: SpaceRepor
     cluster = SpaceCluster(quota_backend_bytes=QUOTA)
     leader = cluster.elect()
     other = cluster.others(leader)[0]
-    other.member.background.space.report = lambda: report
+    other.runtime.background.space.report = lambda: report
     assert not leader.api.has_space(pb.PutRequest(key=b"key", value=bytes(QUOTA)))
     cluster.run_for(25)
     assert cluster.alarms()

@@ -34,7 +34,7 @@ async def settle(server):
 
 
 def open_snapshot(server, *, is_for_follower=False):
-    return result_of(lambda done: server.api._snapshots.open(done, is_for_follower=is_for_follower))
+    return result_of(lambda done: server._runtime.snapshots.open(done, is_for_follower=is_for_follower))
 
 
 def read_rest(reader, beginning=b""):
@@ -62,11 +62,13 @@ def assert_same(found, expected):
 def advance(server, seconds):
     clock = server.member.clock
     server.member.clock = lambda: clock() + seconds
+    for snapshot in server._runtime.snapshots._open:
+        snapshot._clock = server.member.clock
 
 
 def check(server):
     """Do now what a timer does while snapshots are open."""
-    server.api._snapshots._check()
+    server._runtime.snapshots._check()
 
 
 def leave_room(server, share):
@@ -174,7 +176,7 @@ async def test_a_step_reads_few_rows_and_few_bytes(server, client):
     await fill(server, client, 4, bytes(stream.STEP_BYTES))
     await asyncio.gather(*(client.grant(100) for _ in range(10 * ROWS_MAX)))
     expected = stored(server)
-    snapshot = stream.OpenSnapshot(server.member, is_for_followers=False)
+    snapshot = stream.OpenSnapshot(server.member.state.store, server.member.clock, is_for_followers=False)
     assert len(list(snapshot.prepare(stream.CopiedRows()))) >= 10 + 5 + 4
     assert max(map(len, snapshot.pieces())) < 3 * stream.STEP_BYTES
     assert_same(read_rest(stream.SnapshotReader(snapshot)), expected)
@@ -274,8 +276,8 @@ async def test_a_follower_that_reads_is_not_aborted_for_room(server, client):
 @with_member
 async def test_a_snapshot_is_aborted_when_half_of_the_volumes_room_is_gone(server, client):
     reader = await paused_compaction_of(server, client)
-    volumes = server.member.background.space.volumes
-    server.api._snapshots._paused = None  # it has noted the room of the real volume
+    volumes = server._runtime.background.space.volumes
+    server._runtime.snapshots._paused = None  # it has noted the room of the real volume
     for writable in (100 << 20, 60 << 20):
         volumes.writable_bytes = writable
         check(server)
@@ -301,7 +303,7 @@ async def test_overlapping_snapshots_let_a_compaction_run_but_no_follower_waits_
 
 @with_member
 async def test_a_long_compaction_and_snapshots_take_turns(server, client):
-    server.member.background.compactions._is_sleeping = True  # so it does not end
+    server._runtime.background.compactions._is_sleeping = True  # so it does not end
     first = await paused_compaction_of(server, client)
     advance(server, paused_compaction.TURN_S + 1)
     check(server)
@@ -317,7 +319,7 @@ async def test_a_long_compaction_and_snapshots_take_turns(server, client):
 async def test_a_snapshot_from_the_leader_aborts_open_and_unfinished_ones(server, client):
     await fill(server, client)
     reader = await open_snapshot(server)
-    backend, sender = server.member.state.backend, server.api._snapshots
+    backend, sender = server.member.state.backend, server._runtime.snapshots
     job = sender._job
     sender._job = SimpleNamespace(wake=lambda: (sender._step(), sender.state_replaced()))
     unfinished = open_snapshot(server)

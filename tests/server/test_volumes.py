@@ -196,7 +196,7 @@ def test_a_snapshot_of_the_leader_releases_no_log_before_raft_has_saved_it() -> 
     )
     assert member.node.has_unsaved_snapshot
     for _ in range(3):  # ticks on a short volume, while the raft loop waits for an earlier save
-        member.background._snapshots.trim_log()
+        process.runtime.background._snapshots.trim_log()
         cluster.pass_time(TICK_S)
     assert segments(process) == before
 

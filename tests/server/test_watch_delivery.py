@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,7 +12,7 @@ from etcdpy.server.background.watch_delivery import (
     RESPONSE_S,
     WatchDelivery,
 )
-from etcdpy.server.report.counters import MemberMetrics
+from etcdpy.server.counters import WatchTimes
 from etcdpy.server.scheduler import Scheduler
 
 if TYPE_CHECKING:
@@ -44,13 +43,9 @@ class Bench:
         self.now = 100.0
         self.scheduled: list[tuple[float, Callable[[], None]]] = []
         self.hub = Hub(watchers)
-        member: Any = SimpleNamespace(
-            state=SimpleNamespace(hub=self.hub),
-            clock=lambda: self.now,
-            metrics=MemberMetrics(),
-            scheduler=Scheduler(lambda step: None),
+        self.delivery = WatchDelivery(
+            self.hub, Scheduler(lambda step: None), lambda: self.now, self, WatchTimes()
         )
-        self.delivery = WatchDelivery(member, self)
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
         self.scheduled.append((self.now + delay_s, callback))

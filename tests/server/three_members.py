@@ -50,14 +50,14 @@ class ThreeMembers:
             if process is self.frozen:
                 self.unread.append(message)
             elif not self.is_held(message):
-                process.member.step(message)
+                process.raft_loop.step(message)
 
         process.peer_api.step = step
 
     def deliver(self, message: Message) -> None:
         """Pass a message to its receiver, without the network."""
         process = next(one for one in self.processes if one.member.member_id == message.to)
-        process.run_pending(process.member.step, message)
+        process.run_pending(process.raft_loop.step, message)
 
     def disconnect(self, process: Process, *others: Process) -> None:
         """Close all connections between a member and the others. This replaces earlier cuts."""

@@ -27,6 +27,7 @@ from etcdpy.server.errors import Timeout, TimeoutDueToLeaderFail
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.member import Member
+from etcdpy.server.raft_loop import RaftLoop
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store
@@ -115,7 +116,7 @@ def propose_twice() -> Any:
         while self.terms and self.terms[0].number < member.raft_term:
             for data in self._pending.of_term(self.terms.popleft().number):
                 if kind_of(data) == "put":
-                    member._inbox.add_request(data)
+                    member.inbox.add_request(data)
 
     return patch.object(LostProposals, "check", check)
 
@@ -194,20 +195,21 @@ def confirm_reads_by_their_context() -> Any:
 
 def renew_until_stepping_down() -> Any:
     """A leader renews leases until it steps down, which takes ticks. Only after a pause it asks a quorum."""
-    count_late = Member._count_late_heartbeats
+    count_late = RaftLoop._count_late_heartbeats
 
     def check_pause(self: Any, now: float) -> None:
         if now - self._ticked_at > self._late_s:
-            self.round_after_pause = self.node.sent_round
+            self._member.round_after_pause = self._member.node.sent_round
         count_late(self, now)
 
     def is_confirmed(self: Any) -> bool:
-        is_paused = self.clock() - self._ticked_at > self._late_s
+        loop = self.process.raft_loop
+        is_paused = self.clock() - loop._ticked_at > loop._late_s
         is_checked = self.node.confirmed_round >= getattr(self, "round_after_pause", 0)
         return self.is_leader and not is_paused and is_checked
 
     stack = ExitStack()
-    stack.enter_context(patch.object(Member, "_count_late_heartbeats", check_pause))
+    stack.enter_context(patch.object(RaftLoop, "_count_late_heartbeats", check_pause))
     stack.enter_context(patch.object(Member, "is_confirmed_leader", property(is_confirmed)))
     return stack
 
@@ -245,7 +247,7 @@ def read_before_applied() -> Any:
 
 def apply_out_of_order() -> Any:
     """Two requests that were committed together are applied in the wrong order."""
-    original = Member.apply
+    original = RaftLoop.apply
 
     def apply(self: Any, ready: Any) -> None:
         entries = ready.committed_entries
@@ -257,7 +259,7 @@ def apply_out_of_order() -> Any:
         else:
             original(self, ready)
 
-    return patch.object(Member, "apply", apply)
+    return patch.object(RaftLoop, "apply", apply)
 
 
 def apply_twice() -> Any:

@@ -115,5 +115,5 @@ def test_the_consistent_index_does_not_go_back_while_covered_entries_are_counted
     machine.database.index, machine.database.term = 6, 1
     process = machine.start()
     assert process.member.applied_index == 3, "the commit index on disk is behind the backend"
-    process.member.apply(Ready(committed_entries=[Entry(1, 4)]))
+    process.raft_loop.apply(Ready(committed_entries=[Entry(1, 4)]))
     assert process.backend.consistent_index == 6

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
-from etcdpy.server.space.reports import SPACE_PATH, SpaceReport
+from etcdpy.server.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version
 
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.forwarded_calls import Post
     from etcdpy.api.peer.local_member import LocalMember
     from etcdpy.net.http1.client import ClientResponse, HttpClient
-    from etcdpy.server.background.corruption_check import PeerHash
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import PeerHash
     from etcdpy.state.cluster.member import Member as ClusterMember
 
 T = TypeVar("T")
@@ -40,7 +40,7 @@ LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
 
 
 class PeerCalls(LeaderRequests):
-    """Implements `server.runtime.PeerCalls` over HTTP."""
+    """Implements `server.peers.PeerRequests` over HTTP."""
 
     def __init__(self, member: Member, client: HttpClient, local_member: LocalMember) -> None:
         super().__init__(member, self)

@@ -12,8 +12,8 @@ from etcdpy.api.peer.forwarded_calls import RENEW, ForwardedCalls, Post
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.server import renewal_batches
-from etcdpy.server.background.corruption_check import PeerHash
 from etcdpy.server.errors import LearnerNotReady
+from etcdpy.server.peers import PeerHash
 from etcdpy.server.proposals import Result
 from etcdpy.state.cluster.member import decode_members
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner

@@ -41,7 +41,7 @@ from etcdpy.server import renewal_batches
 from etcdpy.server.descriptors import peer_connections_max
 from etcdpy.server.history import is_foreign
 from etcdpy.server.snapshots import BadSnapshot
-from etcdpy.server.space.reports import SPACE_PATH
+from etcdpy.server.space_report import SPACE_PATH
 from etcdpy.state.cluster.founding import FOUNDING_PATH
 from etcdpy.storage.backend import BackendError
 

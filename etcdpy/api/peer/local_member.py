@@ -18,11 +18,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from etcdpy.raft.messages import Message
-    from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.history import History
-    from etcdpy.server.member import Member
+    from etcdpy.server.runtime import Runtime
     from etcdpy.server.scheduler import Scheduler
-    from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader, SnapshotSender
+    from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
 
 # Snapshot bytes read per scheduler step. This many bytes hold fewer records than a step's row limit.
 STEP_BYTES = 32 * 1024
@@ -158,16 +157,13 @@ class _ScheduledReader:
 class LocalMemberAdapter(PeerApi):
     """Implements `LocalMember` by extending `PeerApi` with the coroutines for snapshot transfer."""
 
-    def __init__(
-        self, member: Member, hashing: Hashing, sender: SnapshotSender, received: ReceivedDatabases
-    ) -> None:
-        super().__init__(member, hashing)
-        self._sender = sender
-        self._uploads = SnapshotUploads(received, type(member.state.extension))
+    def __init__(self, runtime: Runtime, received: ReceivedDatabases) -> None:
+        super().__init__(runtime)
+        self._uploads = SnapshotUploads(received, type(self.member.state.extension))
 
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
         """Create a snapshot of the applied state for a follower that needs entries which were compacted."""
-        self.member.outgoing_snapshots += 1
+        self._runtime.background.transfers.running += 1
         made: asyncio.Future[SnapshotReader] = asyncio.get_running_loop().create_future()
 
         def done(file: SnapshotReader | None, error: Exception | None) -> None:
@@ -179,7 +175,7 @@ class LocalMemberAdapter(PeerApi):
             else:
                 made.set_exception(OSError(str(error)))
 
-        self._sender.open(done, is_for_follower=True)
+        self._runtime.snapshots.open(done, is_for_follower=True)
         file = await made
         return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 

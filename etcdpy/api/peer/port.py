@@ -64,8 +64,7 @@ class PeerPort:
         self._listener = PeerListener(local_member, self.transport, log, tls)
         self._servers: list[asyncio.Server] = []
         self._ticking: asyncio.Task[None] | None = None
-        member.on_state_replaced = self.reset_peers
-        member.on_leader_change = self.calls.leader_changed
+        self._is_started = False
 
     async def bind(self, urls: Iterable[Url]) -> None:
         """Bind the listeners. Connections are not accepted until `start` is called.
@@ -86,7 +85,7 @@ class PeerPort:
         """Accept connections, and connect to the members of the cluster and to `others`."""
         for member in others:
             self.transport.add(member.id, member.peer_urls)
-        self._member.on_membership_change = self.update_peers
+        self._is_started = True
         self.update_peers()
         await start_listeners(self._servers)
         self._ticking = self._loop.create_task(self._tick_forever())
@@ -98,6 +97,8 @@ class PeerPort:
 
     def update_peers(self) -> None:
         """Connect to added members, disconnect removed ones, and update URLs, after a membership change."""
+        if not self._is_started:
+            return
         membership, transport = self._member.state.membership, self.transport
         for member_id in transport.ids():
             if membership.is_removed(member_id):

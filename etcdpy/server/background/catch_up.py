@@ -12,8 +12,12 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.storage.wal import EntryUnavailable
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.raft.raw_node import RawNode
     from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.member import Member
+    from etcdpy.server.scheduler import Scheduler
     from etcdpy.storage.wal import EntryReader
 
 
@@ -29,18 +33,24 @@ class _Follower:
 class CatchUp:
     """The job that reads compacted entries from the WAL for Raft. Each step sends one message."""
 
-    def __init__(self, member: Member, storage: RaftStorage) -> None:
-        self._member = member
+    def __init__(
+        self,
+        node: RawNode,
+        storage: RaftStorage,
+        scheduler: Scheduler,
+        wake_loop: Callable[[], None],
+        log: Logger,
+    ) -> None:
+        self._node = node
         self._storage = storage
+        self._scheduler = scheduler
+        self._wake_loop = wake_loop
+        self._log = log
         self._followers: dict[int, _Follower] = {}
-        self._job = member.scheduler.job("catch_up", self._step, member.node.lagging_followers.__len__)
-
-    def wake(self) -> None:
-        """Start the job. Called when Raft needs compacted entries."""
-        self._job.wake()
+        self.wake = scheduler.job("catch_up", self._step, node.lagging_followers.__len__).wake
 
     def _step(self) -> bool:
-        member, node = self._member, self._member.node
+        node = self._node
         wanted = node.next_lagging_follower()
         if wanted is None:
             return False
@@ -49,14 +59,14 @@ class CatchUp:
             self._send(follower_id, previous)
         except EntryUnavailable as error:
             self._followers.pop(follower_id, None)
-            member.log.info("follower needs a snapshot", to=f"{follower_id:x}", reason=str(error))
+            self._log.info("follower needs a snapshot", to=f"{follower_id:x}", reason=str(error))
             node.send_snapshot(follower_id)
-        member.on_work()
+        self._wake_loop()
         return bool(node.lagging_followers)
 
     def _send(self, follower_id: int, previous: int) -> None:
         """Read the next entries after the index `previous`, and pass them to raft."""
-        node = self._member.node
+        node = self._node
         follower = self._followers.get(follower_id)
         if follower is None:
             follower = self._followers[follower_id] = _Follower(self._storage.entry_reader())
@@ -68,7 +78,7 @@ class CatchUp:
         high = min(node.first_index - 1, node.saved_index)
         if low > high:
             raise EntryUnavailable(f"entry {low} is not saved yet")
-        entries = raft_codec.decode_entries(follower.reader.read(low, high, self._member.scheduler.rows_max))
+        entries = raft_codec.decode_entries(follower.reader.read(low, high, self._scheduler.rows_max))
         if not entries:
             return
         assert (entries[0].index, entries[-1].index) == (low, low + len(entries) - 1), (low, len(entries))

@@ -11,32 +11,26 @@ An etcd 3.5.1 leader announces the version in a form that 3.7 members ignore. Wh
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.state.cluster.version import Version, decide_cluster_version, minimum_version
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
 
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import PeerRequests
     from etcdpy.server.proposals import Result
 
 CHECK_INTERVAL_S = 4.0
 
 
-class PeerVersions(Protocol):
-    """Fetches the versions of the other members."""
-
-    def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
-        """Call `done` with each peer's version, or None for a peer that did not respond."""
-
-
 class VersionMonitor:
     """Logs changes of the cluster version, and proposes them while this member is the leader."""
 
-    def __init__(self, member: Member, peers: PeerVersions) -> None:
+    def __init__(self, member: Member, peers: PeerRequests) -> None:
         self._member = member
         self._peers = peers
         self._due_at = 0.0

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
+    from etcdpy.server.space.volumes import VolumeMonitor
     from etcdpy.storage.backend import BackendError
 
 # With more unflushed operations than this, a compaction waits for a flush before its next step.
@@ -28,8 +29,9 @@ COMPACTION_HOLD_QUOTA_SHARE = 0.8
 class Compactions:
     """Removes the records of compacted revisions, up to `--compaction-batch-limit` per step."""
 
-    def __init__(self, member: Member, timer: Timer) -> None:
+    def __init__(self, member: Member, volumes: VolumeMonitor, timer: Timer) -> None:
         self._member = member
+        self._volumes = volumes
         self._timer = timer
         config = member.config
         self._automatic = AutoCompactor(config.auto_compaction_mode, config.compaction_retention, member.log)
@@ -79,8 +81,7 @@ class Compactions:
             return False  # the next tick retries
         if state.applier.is_busy or self._waits_for_reads(began):
             return False
-        removals_max = member.background.space.volumes.removals_max
-        rows_max = min(config.compaction_batch_limit, member.scheduler.rows_max, removals_max)
+        rows_max = min(config.compaction_batch_limit, member.scheduler.rows_max, self._volumes.removals_max)
         has_more = state.store.compactor.step(rows_max)
         took_s = member.clock() - began
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
@@ -93,7 +94,7 @@ class Compactions:
 
     def _end_sleep(self) -> None:
         backend = self._member.state.backend
-        operations_max = min(COMPACTION_OPERATIONS_MAX, self._member.background.space.volumes.removals_max)
+        operations_max = min(COMPACTION_OPERATIONS_MAX, self._volumes.removals_max)
         if backend.pending_operations > operations_max and not self._member.is_stopped:
             backend.flush(self._continue)
         else:

@@ -14,8 +14,7 @@ Members that do not respond, or that have a different compact revision, are igno
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import CORRUPT
@@ -25,23 +24,8 @@ if TYPE_CHECKING:
 
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import PeerHash, PeerRequests
     from etcdpy.state.mvcc import HashKV
-
-
-@dataclass(frozen=True, slots=True)
-class PeerHash:
-    """Another member's response to HashKV."""
-
-    hash: int
-    revision: int
-    compact_revision: int
-
-
-class PeerHashes(Protocol):
-    """Fetches hashes from the other members."""
-
-    def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
-        """Call `done` with each peer's HashKV at a revision, or None for a peer that did not respond."""
 
 
 class DataInconsistent(Exception):
@@ -49,7 +33,7 @@ class DataInconsistent(Exception):
 
 
 def check_before_start(
-    member: Member, peers: PeerHashes, hashing: Hashing, done: Callable[[Exception | None], None]
+    member: Member, peers: PeerRequests, hashing: Hashing, done: Callable[[Exception | None], None]
 ) -> None:
     """Compare this member's hash with its peers' hashes. Call `done` with the error, or None."""
 
@@ -79,7 +63,7 @@ def check_before_start(
 class CorruptionMonitor:
     """Runs the periodic checks while this member is the leader."""
 
-    def __init__(self, member: Member, peers: PeerHashes, hashing: Hashing) -> None:
+    def __init__(self, member: Member, peers: PeerRequests, hashing: Hashing) -> None:
         config = member.config
         self._member = member
         self._peers = peers

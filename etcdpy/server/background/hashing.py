@@ -12,7 +12,7 @@ from etcdpy.storage.backend import BackendError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
+    from etcdpy.server.scheduler import Scheduler
     from etcdpy.state.mvcc import HashJob, HashKV, Store
 
     Done = Callable[[Any, Exception | None], None]
@@ -35,17 +35,17 @@ class _Request:
 class Hashing:
     """Computes hashes one at a time for clients, peers and corruption checks."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, scheduler: Scheduler, current_store: Callable[[], Store]) -> None:
+        self._current_store = current_store
         self._waiting: deque[_Request] = deque()
-        self._job = member.scheduler.job("hashes", self._step, self._waiting.__len__)
+        self._job = scheduler.job("hashes", self._step, self._waiting.__len__)
 
     def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
         """Compute HashKV at a revision, or at the current revision if `revision` is 0.
 
         For the revision of a recent compaction, the result is that compaction's hash, as in etcd.
         """
-        store = self._member.state.store
+        store = self._current_store()
         compactor = store.compactor
         known = compactor.hashes.known(revision)
         if known is not None:
@@ -63,7 +63,7 @@ class Hashing:
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Flush the backend, then hash all the data that a snapshot would contain."""
-        store = self._member.state.store
+        store = self._current_store()
         backend = store.backend
 
         def flushed(error: BackendError | None) -> None:
@@ -94,7 +94,7 @@ class Hashing:
             return False
         request = self._waiting[0]
         try:
-            if self._member.state.store is not request.store:
+            if self._current_store() is not request.store:
                 raise Stopped  # a snapshot from the leader has replaced the store
             if request.running is None:
                 request.running = request.start()

@@ -10,6 +10,7 @@ from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from etcdpy.server.member import Member
+    from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
 
 # Maximum number of revocations in flight, because client writes queue behind them.
@@ -21,8 +22,9 @@ CHECK_INTERVAL_S_MAX = 0.1
 class LeaseExpiry:
     """Revokes expired leases as fast as the cluster applies the revocations."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, timer: Timer) -> None:
         self._member = member
+        self._timer = timer
         self._revoking: set[int] = set()
         self._checkpoints_leases = member.config.features["LeaseCheckpoint"]
         self._is_checkpointing = False
@@ -67,7 +69,7 @@ class LeaseExpiry:
         if len(lessor) or lessor.unqueued:
             self._job.wake()
         if checks_left > 1:
-            member.background.call_later(self._interval_s, partial(self._check, ticked_at, checks_left - 1))
+            self._timer.call_later(self._interval_s, partial(self._check, ticked_at, checks_left - 1))
 
     def _caught_up(self, checked_at: float, error: Exception | None) -> None:
         self._applied_until = max(self._applied_until, checked_at)

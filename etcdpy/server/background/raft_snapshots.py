@@ -10,27 +10,38 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.tracker import ProgressState
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.raft.messages import Snapshot as RaftSnapshot
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Limits
+    from etcdpy.server.snapshots.sending import SnapshotTransfers
     from etcdpy.storage.backend import BackendError
 
 # Above this size of the in-memory log, a Raft snapshot is written and the older half of the log is dropped.
 LOG_BYTES_MAX = 64 << 20
 # Size limit of the in-memory log while a connected follower still needs its older half.
 LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
-# How long the log is retained after sending a snapshot, because the follower needs the subsequent entries.
-LOG_KEPT_AFTER_SNAPSHOT_S = 30.0
 
 
 class RaftSnapshots:
     """Decides when a member writes a raft snapshot, and how much of the log it keeps."""
 
-    def __init__(self, member: Member, storage: RaftStorage, disk: Disk, limits: Limits) -> None:
+    def __init__(
+        self,
+        member: Member,
+        storage: RaftStorage,
+        disk: Disk,
+        transfers: SnapshotTransfers,
+        limits: Limits,
+        before_compaction: Callable[[], None],
+    ) -> None:
         self._member = member
         self._storage = storage
         self._disk = disk
+        self._transfers = transfers
+        self._before_compaction = before_compaction
         self._is_snapshotting = self._is_trimming = self._is_wanted_for_space = False
         self._snapshot_at_bytes = LOG_BYTES_MAX
         self._limits = limits
@@ -154,14 +165,12 @@ class RaftSnapshots:
         if node.log_bytes > LOG_BYTES_MAX:
             by_size = min(covered, node.find_compaction_index(LOG_BYTES_MAX // 2))
             end = max(end, by_size if is_too_large else min(by_size, self._replicated_index()))
-        if end >= node.first_index and (is_too_large or not self._is_log_needed()):
+        if end >= node.first_index and (is_too_large or not self._transfers.needs_log(member.clock())):
             self._compact(end)
 
     def _compact(self, end: int) -> None:
-        member = self._member
-        if member.background.observer is not None:
-            member.background.observer.log_compacting()
-        member.node.compact(end)
+        self._before_compaction()
+        self._member.node.compact(end)
 
     def _replicated_index(self) -> int:
         """Return the index of the last entry that all connected followers have."""
@@ -174,11 +183,4 @@ class RaftSnapshots:
                 if follower.is_active and follower.state is ProgressState.REPLICATE
             ),
             default=status.applied,
-        )
-
-    def _is_log_needed(self) -> bool:
-        """Return whether a follower is receiving a snapshot, or just got one and needs the next entries."""
-        member, sent_at = self._member, self._member.snapshot_sent_at
-        return member.outgoing_snapshots > 0 or (
-            sent_at is not None and member.clock() - sent_at < LOG_KEPT_AFTER_SNAPSHOT_S
         )

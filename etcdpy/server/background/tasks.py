@@ -9,25 +9,24 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.server.background.catch_up import CatchUp
-from etcdpy.server.background.cluster_version import PeerVersions, VersionMonitor
+from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.background.compaction import Compactions
+from etcdpy.server.background.corruption_check import CorruptionMonitor
+from etcdpy.server.background.hashing import Hashing
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.background.publishing import Publishing
 from etcdpy.server.background.raft_snapshots import RaftSnapshots
 from etcdpy.server.background.watch_delivery import WatchDelivery
+from etcdpy.server.proposals import ignore_result
+from etcdpy.server.snapshots.sending import SnapshotTransfers
+from etcdpy.server.space.space import Space
 
 if TYPE_CHECKING:
-    from etcdpy.server.background.corruption_check import CorruptionMonitor
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.force_flag import ForceFlag
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import Peers
     from etcdpy.server.platform import Platform
-    from etcdpy.server.proposals import Result
-    from etcdpy.server.space.space import Space
-
-# With more operations than this queued behind the running flush, the backend is overloaded and new writes
-# wait.
-OVERLOAD_OPERATIONS = 400_000
 
 
 class LogObserver(Protocol):
@@ -52,25 +51,29 @@ class BackgroundTasks:
         storage: RaftStorage,
         disk: Disk,
         platform: Platform,
-        peers: PeerVersions,
-        corruption: CorruptionMonitor,
-        space: Space,
+        peers: Peers,
         force_flag: ForceFlag,
     ) -> None:
         self._member = member
-        timer = platform.loop
+        timer, scheduler = platform.loop, member.scheduler
         self.call_later = timer.call_later
-        self.publishing = Publishing(member)
-        self.compactions = Compactions(member, timer)
-        self.watch_delivery = WatchDelivery(member, timer)
-        self.corruption = corruption
-        self.space = space
         self.force_flag = force_flag
-        self.catch_up = CatchUp(member, storage)
         self.observer: LogObserver | None = None
-        self._leases = LeaseExpiry(member)
-        self._versions = VersionMonitor(member, peers)
-        self._snapshots = RaftSnapshots(member, storage, disk, platform.limits)
+        self.transfers = SnapshotTransfers()
+        self.hashing = Hashing(scheduler, lambda: member.state.store)
+        self.corruption = CorruptionMonitor(member, peers.calls, self.hashing)
+        self.space = Space(member, storage, peers, self.transfers, platform)
+        self.publishing = Publishing(member)
+        self.compactions = Compactions(member, self.space.volumes, timer)
+        self.watch_delivery = WatchDelivery(
+            member.state.hub, scheduler, member.clock, timer, member.metrics.watching
+        )
+        self.catch_up = CatchUp(member.node, storage, scheduler, member.wakeup.wake, member.log)
+        self._leases = LeaseExpiry(member, timer)
+        self._versions = VersionMonitor(member, peers.calls)
+        self._snapshots = RaftSnapshots(
+            member, storage, disk, self.transfers, platform.limits, self._log_compacting
+        )
 
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once per heartbeat interval."""
@@ -84,7 +87,7 @@ class BackgroundTasks:
         self.compactions.tick(now)
         entry = member.state.extension.due_entry(now) if member.is_leader else None
         if entry is not None:
-            member.propose_entry(entry, _ignore, as_leader=True)
+            member.propose_entry(entry, ignore_result, as_leader=True)
         self.watch_delivery.tick(now)
         member.state.quota.refresh()
         self.space.tick(now)
@@ -94,10 +97,6 @@ class BackgroundTasks:
         if self.observer is not None:
             self.observer.tick(now)
         self._maybe_flush(now)
-        backend = member.state.backend
-        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and its own proposal must get
-        # through.
-        member.is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS and backend.lack_of_room is None
 
     def entries_applied(self) -> None:
         """Run the tasks that depend on applied entries. Called after each batch."""
@@ -127,6 +126,10 @@ class BackgroundTasks:
         self.leader_found()
         self.compactions.resume()
 
+    def _log_compacting(self) -> None:
+        if self.observer is not None:
+            self.observer.log_compacting()
+
     def _maybe_flush(self, now: float) -> None:
         backend = self._member.state.backend
         if backend.failure is not None:
@@ -135,7 +138,3 @@ class BackgroundTasks:
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
             backend.flush()
-
-
-def _ignore(result: Result) -> None:
-    """Callback for proposals whose result is not needed."""

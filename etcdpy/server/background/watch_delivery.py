@@ -11,8 +11,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
+    from collections.abc import Callable
+
+    from etcdpy.server.counters import WatchTimes
     from etcdpy.server.platform import Timer
+    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.state.mvcc.watch import WatchHub
 
 # Time to send and read one response, measured with the server and the clients sharing two CPUs.
 RESPONSE_S = 0.000_002_5
@@ -24,22 +28,25 @@ PAUSE_S_MAX = 0.02
 class WatchDelivery:
     """Delivers the events of one member's watch hub."""
 
-    def __init__(self, member: Member, timer: Timer) -> None:
-        self._member = member
+    def __init__(
+        self, hub: WatchHub, scheduler: Scheduler, clock: Callable[[], float], timer: Timer, times: WatchTimes
+    ) -> None:
+        self._hub = hub  # the hub is kept when a snapshot replaces the state
+        self._clock = clock
+        self._times = times
         self._timer = timer
         self._flushed_at = 0.0
         self._not_before = 0.0
         self._is_scheduled = False
         self._measured_responses = 0
         self._measured_events = 0
-        hub = member.state.hub  # the hub is kept when a snapshot replaces the state
-        hub.on_unsynced = member.scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
+        hub.on_unsynced = scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
 
     def deliver(self) -> None:
         """Deliver the collected events now, or schedule their delivery."""
         if self._is_scheduled:
             return
-        pause_s = self._not_before - self._member.clock()
+        pause_s = self._not_before - self._clock()
         if pause_s <= 0:
             self._flush()
         else:
@@ -48,31 +55,30 @@ class WatchDelivery:
 
     def _catch_up(self) -> bool:
         """Send events to a batch of unsynced watchers. Return whether any remain."""
-        started = self._member.clock()
-        has_more = self._member.state.hub.catch_up()
+        started = self._clock()
+        has_more = self._hub.catch_up()
         self._measure(started)
         return has_more
 
     def tick(self, now: float) -> None:
         """Send the progress responses that are due."""
-        member = self._member
-        started = member.clock()
-        ended = member.state.hub.tick(now)
+        started = self._clock()
+        ended = self._hub.tick(now)
         if ended:
-            member.metrics.watching.intervals_s.observe((member.clock() - started) / ended, ended)
+            self._times.intervals_s.observe((self._clock() - started) / ended, ended)
 
     def _measure(self, started: float) -> None:
         """Record the send duration for the responses delivered since the last measurement."""
-        hub = self._member.state.hub
+        hub = self._hub
         responses = hub.delivered_responses - self._measured_responses
         events = hub.delivered_events - self._measured_events
         if responses:
             self._measured_responses, self._measured_events = hub.delivered_responses, hub.delivered_events
-            self._member.metrics.watching.responded(self._member.clock() - started, responses, events)
+            self._times.responded(self._clock() - started, responses, events)
 
     def _flush(self) -> None:
         self._is_scheduled = False
-        hub, now = self._member.state.hub, self._member.clock()
+        hub, now = self._hub, self._clock()
         since_s, self._flushed_at = now - self._flushed_at, now
         revisions, before = hub.pending_revisions, hub.delivered_responses
         hub.flush()

@@ -21,17 +21,23 @@ from etcdpy.server.report.metric_names import family, single, times
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
+    from etcdpy.server.background.tasks import BackgroundTasks
     from etcdpy.server.disk.log_writer import RaftStorage
+    from etcdpy.server.force_flag import ForceFlag
     from etcdpy.server.member import Member
+    from etcdpy.server.space.space import Space
 
 _COMMIT_BOUNDS = doubling(0.001, 14)
 _INDEX_BOUNDS = doubling(0.5, 14)
 
 
-def member_families(member: Member, storage: RaftStorage, unix_s: float) -> Iterator[Family]:
+def member_families(
+    member: Member, background: BackgroundTasks, storage: RaftStorage, unix_s: float
+) -> Iterator[Family]:
     """Yield all metrics. `unix_s` is the current time."""
-    yield from _identity(member)
+    yield from _identity(member, background.force_flag)
     yield from _raft(member)
     yield from _applying(member)
     yield from _scheduler(member)
@@ -41,7 +47,7 @@ def member_families(member: Member, storage: RaftStorage, unix_s: float) -> Iter
     yield from _watching(member)
     yield from _leases(member)
     yield from _backend(member)
-    yield from _space(member)
+    yield from _space(background.space)
     yield from _log(member, storage)
     yield single("etcdpy_log_lines_dropped_total", dropped_lines())
     yield from _old_store()
@@ -54,7 +60,7 @@ def _labelled(name: str, **values: str) -> Family:
     return made
 
 
-def _identity(member: Member) -> Iterator[Family]:
+def _identity(member: Member, force_flag: ForceFlag) -> Iterator[Family]:
     version = member.state.membership.cluster_version
     if version is not None:
         yield _labelled("etcd_cluster_version", cluster_version=f"{version.major}.{version.minor}")
@@ -62,7 +68,7 @@ def _identity(member: Member) -> Iterator[Family]:
     yield _labelled("etcd_server_version", server_version=ETCD_VERSION)
     yield _labelled("etcd_server_go_version", server_go_version=python)
     yield _labelled("etcd_server_id", server_id=f"{member.member_id:x}")
-    yield _flags(member)
+    yield _flags(member.config, force_flag)
     yield _known_peers(member)
     yield from _history(member)
     features = family("etcd_server_feature_enabled")
@@ -79,9 +85,8 @@ def _identity(member: Member) -> Iterator[Family]:
     yield single("etcd_debugging_auth_revision", member.state.auth.revision)
 
 
-def _flags(member: Member) -> Family:
+def _flags(config: Config, force_flag: ForceFlag) -> Family:
     """Return the effective values of the flags that `doctor` checks. A CA file implies certificate auth."""
-    config = member.config
     return _labelled(
         "etcdpy_flags_info",
         election_timeout=str(config.election_timeout_ms),
@@ -95,7 +100,7 @@ def _flags(member: Member) -> Family:
         auto_compaction_mode=config.auto_compaction_mode,
         auto_compaction_retention=config.auto_compaction_retention,
         backup_interval=duration_text(config.backup_interval_s),
-        force_new_cluster=_go_bool(member.background.force_flag.is_left_set),
+        force_new_cluster=_go_bool(force_flag.is_left_set),
         listen_client_urls=",".join(config.listen_client_urls),
         initial_advertise_peer_urls=",".join(config.initial_advertise_peer_urls),
         listen_peer_urls=",".join(config.listen_peer_urls),
@@ -135,15 +140,15 @@ def _raft(member: Member) -> Iterator[Family]:
     for reason, count in counters.failed_promotions.items():
         failures.add(count, labels(Reason=reason))
     yield failures
-    yield single("etcd_server_slow_read_indexes_total", member.slow_reads)
-    yield single("etcd_server_read_indexes_failed_total", member.failed_reads)
+    yield single("etcd_server_slow_read_indexes_total", member.reads.slow)
+    yield single("etcd_server_read_indexes_failed_total", member.reads.failed)
 
 
 def _applying(member: Member) -> Iterator[Family]:
     counters = member.metrics
     yield single("etcd_server_proposals_applied_total", member.applied_index)
     yield single("etcd_server_proposals_committed_total", member.commit_index)
-    yield single("etcd_server_proposals_pending", member.pending_proposals)
+    yield single("etcd_server_proposals_pending", len(member.inbox.pending))
     yield single("etcd_server_proposals_failed_total", counters.proposals_failed)
     yield single("etcd_server_slow_apply_total", counters.slow_applies)
     yield single("etcd_server_snapshot_apply_in_progress_total", counters.installing_snapshot)
@@ -263,8 +268,7 @@ def _backend(member: Member) -> Iterator[Family]:
     yield single("etcd_server_quota_backend_bytes", member.state.quota.limit_bytes)
 
 
-def _space(member: Member) -> Iterator[Family]:
-    space = member.background.space
+def _space(space: Space) -> Iterator[Family]:
     actions = family("etcdpy_maintenance_actions_total")
     for action, count in space.actions.counts.items():
         actions.add(count, labels(action=action.name.lower()))

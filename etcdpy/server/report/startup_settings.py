@@ -12,7 +12,6 @@ from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.processors import processor_count
-from etcdpy.server.runtime import NS_PER_S
 from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster
 
 if TYPE_CHECKING:
@@ -27,7 +26,7 @@ def settings(config: Config, *, is_initialized: bool, local_address: str | None)
         local_address: the address from which the member connects to its peers, if one is set.
     """
     # etcd stores a revision count in a duration field, so it is logged as nanoseconds.
-    unit = 1 if config.auto_compaction_mode == "periodic" else NS_PER_S
+    unit = 1 if config.auto_compaction_mode == "periodic" else 1e9
     retention = duration_text(config.compaction_retention / unit)
     return {
         **build_info(),

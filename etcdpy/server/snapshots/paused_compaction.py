@@ -13,8 +13,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
+    from collections.abc import Callable
+
     from etcdpy.server.snapshots.stream import OpenSnapshot
+    from etcdpy.server.state import State
 
 # A snapshot that has not been read for this long may be aborted for a compaction or a new snapshot.
 IDLE_S_MAX = 30.0
@@ -33,13 +35,13 @@ SHORT_SHARE, LAST_SHARE = 0.2, 0.05
 class PausedCompaction:
     """Tracks a compaction that snapshots delay: when the delay began and how much space was free then."""
 
-    def __init__(self, member: Member) -> None:
-        self._state = state = member.state
-        self._volumes = member.background.space.volumes
+    def __init__(self, state: State, writable_bytes: Callable[[], int | None], now: float) -> None:
+        self._state = state
+        self._writable_bytes = writable_bytes
         self._revision = state.store.compactor.revision
-        self._since = self._paused_at = member.clock()
+        self._since = self._paused_at = now
         self._quota_room_before = self._quota_room()
-        self._writable_before = self._volumes.writable_bytes
+        self._writable_before = self._writable_bytes()
 
     def is_over(self, now: float) -> bool:
         """Return whether the compaction has finished, or has run for `TURN_S` without a pause.
@@ -85,7 +87,7 @@ class PausedCompaction:
 
     def _is_volume_filling(self) -> bool:
         """Return whether writes have used half of the disk space that was free when the pause began."""
-        writable = self._volumes.writable_bytes
+        writable = self._writable_bytes()
         if writable is None:
             return False
         if self._writable_before is None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.server.errors import Stopped, TooManyRequests
@@ -11,9 +13,10 @@ from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAbo
 from etcdpy.storage.bolt.errors import KeyTooLong
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable
 
     from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.apply.steps import Steps
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer, Worker
     from etcdpy.storage.backend import BackendError
@@ -25,6 +28,20 @@ if TYPE_CHECKING:
 SNAPSHOTS_MAX = 16
 COPIED_BYTES_MAX = 64 << 20
 CHECK_INTERVAL_S = 0.05
+# How long the log is retained after sending a snapshot, because the follower needs the subsequent entries.
+LOG_KEPT_AFTER_SNAPSHOT_S = 30.0
+
+
+@dataclass(slots=True)
+class SnapshotTransfers:
+    """How many snapshots are being sent to followers, and when the last one was delivered."""
+
+    running: int = 0
+    sent_at: float = -math.inf
+
+    def needs_log(self, now: float) -> bool:
+        """Return whether a follower is receiving a snapshot, or just got one and needs the next entries."""
+        return self.running > 0 or now - self.sent_at < LOG_KEPT_AFTER_SNAPSHOT_S
 
 
 class _Preparation:
@@ -35,7 +52,7 @@ class _Preparation:
         self.callers = callers
         self.started_at = snapshot.read_at
         self.described = CopiedRows()
-        self.steps: Generator[None, None, None] | None = None
+        self.steps: Steps[None] | None = None
 
 
 class SnapshotSender:
@@ -45,8 +62,11 @@ class SnapshotSender:
     Their requests are never rejected, because the cluster needs them and there is at most one per member.
     """
 
-    def __init__(self, member: Member, timer: Timer, worker: Worker) -> None:
+    def __init__(
+        self, member: Member, timer: Timer, worker: Worker, writable_bytes: Callable[[], int | None]
+    ) -> None:
         self._member = member
+        self._writable_bytes = writable_bytes
         self._timer = timer
         self._worker = worker
         self._clients: list[Done] = []
@@ -97,7 +117,12 @@ class SnapshotSender:
             if not self._may_open_another():
                 _fail(callers, TooManyRequests())
                 return
-        snapshot = OpenSnapshot(self._member, is_for_followers=is_for_followers, has_extension=has_extension)
+        snapshot = OpenSnapshot(
+            self._member.state.store,
+            self._member.clock,
+            is_for_followers=is_for_followers,
+            has_extension=has_extension,
+        )
         self._open.append(snapshot)
         self._preparation = preparation = _Preparation(snapshot, callers)
 
@@ -117,7 +142,7 @@ class SnapshotSender:
             self._paused = None  # do not wait for later compactions, or snapshots could starve
             return False
         if self._paused is None and member.state.store.compactor.is_pending:
-            self._paused = PausedCompaction(member)
+            self._paused = PausedCompaction(member.state, self._writable_bytes, member.clock())
         return self._paused is not None and self._paused.goes_first(is_for_followers=bool(self._followers))
 
     def _may_open_another(self) -> bool:
@@ -199,7 +224,9 @@ class SnapshotSender:
         if self._paused is not None and self._paused.is_over(now):
             self._paused = None
         if self._still_open() and member.state.store.compactor.is_pending:
-            self._paused = paused = self._paused or PausedCompaction(member)
+            self._paused = paused = self._paused or PausedCompaction(
+                member.state, self._writable_bytes, member.clock()
+            )
             for snapshot in self._open:
                 reason = paused.reason_to_abort(snapshot, now)
                 if reason is not None:

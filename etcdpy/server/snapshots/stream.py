@@ -18,10 +18,11 @@ from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
 from etcdpy.storage.backend.reader import AFTER
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Callable, Iterator
 
     from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.member import Member
+    from etcdpy.server.apply.steps import Steps
+    from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.long_keys import Row
 
@@ -72,16 +73,18 @@ class OpenSnapshot:
     version: str
     layout: bolt.DatabaseLayout
 
-    def __init__(self, member: Member, *, is_for_followers: bool, has_extension: bool = False) -> None:
-        self._member = member
-        self._store = store = member.state.store
+    def __init__(
+        self, store: Store, clock: Callable[[], float], *, is_for_followers: bool, has_extension: bool = False
+    ) -> None:
+        self._store = store
+        self._clock = clock
         self.is_for_followers = is_for_followers
         self.has_extension = has_extension or is_for_followers
         self.revision = max(1, store.compact_revision)  # a compaction may have removed the newest record
         self.is_open = True
         self.error: SnapshotAborted | None = None
         self.readers = 0
-        self.read_at = member.clock()
+        self.read_at = clock()
         self.copied_bytes = 0
         self._builder = bolt.DatabaseBuilder()
         self._copied: list[bytes] = []
@@ -98,9 +101,9 @@ class OpenSnapshot:
             self._store.compactor.pauses -= 1
 
     def note_progress(self) -> None:
-        self.read_at = self._member.clock()
+        self.read_at = self._clock()
 
-    def prepare(self, described: CopiedRows) -> Generator[None, None, None]:
+    def prepare(self, described: CopiedRows) -> Steps[None]:
         """Copy the small buckets and compute the file size, in steps. Fill `described` for `describe`."""
         with self._store.backend.view() as view:
             last = view.last(Bucket.KEY)
@@ -111,11 +114,11 @@ class OpenSnapshot:
                 if bucket is not Bucket.V2 or self.has_extension:
                     for rows in self._small_bucket(view, bucket):
                         described.buckets[bucket].update(rows)
-                        yield
+                        yield len(rows)
             for bucket in _COPIED:
                 for rows in self._small_bucket(view, bucket):
                     self._keep(self._builder.add(rows))
-                    yield
+                    yield len(rows)
                 self._keep(self._builder.end_bucket(NAMES[bucket]))
         self.head, self.version = describe(described, Extension)
         self._keep(self._builder.add(meta_rows(described, self.head.conf_state, self.version)))
@@ -124,7 +127,7 @@ class OpenSnapshot:
         for rows in self._record_lists():
             builder.add(rows)
             self._records += len(rows)
-            yield
+            yield len(rows)
         builder.end_bucket(NAMES[Bucket.KEY])
         builder.finish()
         self.layout = builder.layout

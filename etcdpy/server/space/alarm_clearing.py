@@ -7,19 +7,20 @@ from typing import TYPE_CHECKING
 from etcdpy.server.apply.alarms import NOSPACE, name_of
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space.reports import ROOM_SHARE, has_room
 from etcdpy.server.space.volumes import RESUME_BYTES_MIN
+from etcdpy.server.space_report import ROOM_SHARE, has_room
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import PeerRequests
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
     from etcdpy.server.space.own_alarm import OwnAlarm
-    from etcdpy.server.space.reports import PeerSpace, SpaceReport
     from etcdpy.server.space.volumes import VolumeMonitor
+    from etcdpy.server.space_report import SpaceReport
 
 COMMAND = "etcdpyctl alarm disarm"
 # How long the data must fit within the quota before the alarm is cleared. Scripts that compact, defragment
@@ -45,7 +46,7 @@ class AlarmClearing:
     def __init__(
         self,
         member: Member,
-        peers: PeerSpace,
+        peers: PeerRequests,
         alarm: OwnAlarm,
         volumes: VolumeMonitor,
         defragmentation: AutoDefragmentation,

@@ -12,19 +12,21 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.space.actions import Action
+from etcdpy.server.space.defragmentation import defragment
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space.reports import ROOM_SHARE, has_room
+from etcdpy.server.space_report import ROOM_SHARE, has_room
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import PeerRequests
+    from etcdpy.server.snapshots.sending import SnapshotTransfers
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.own_alarm import OwnAlarm
-    from etcdpy.server.space.reports import PeerSpace, SpaceReport
     from etcdpy.server.space.volumes import VolumeMonitor
+    from etcdpy.server.space_report import SpaceReport
     from etcdpy.storage.backend import BackendError
 
 # A defragmentation is due if it would free at least this fraction of the file and at least this many bytes.
@@ -66,9 +68,10 @@ class AutoDefragmentation:
     def __init__(
         self,
         member: Member,
-        peers: PeerSpace,
+        peers: PeerRequests,
         alarm: OwnAlarm,
         volumes: VolumeMonitor,
+        transfers: SnapshotTransfers,
         actions: Actions,
         scale: float,
     ) -> None:
@@ -76,6 +79,7 @@ class AutoDefragmentation:
         self._peers = peers
         self._alarm = alarm
         self._volumes = volumes
+        self._transfers = transfers
         self._actions = actions
         self._scale = scale
         self.is_busy = False
@@ -148,9 +152,9 @@ class AutoDefragmentation:
 
     def _is_idle(self) -> bool:
         """Return whether no compaction, snapshot transfer or defragmentation is in progress."""
-        member, state = self._member, self._member.state
+        state = self._member.state
         is_compacting = state.store.compactor.is_pending
-        return not (is_compacting or member.outgoing_snapshots or state.backend.is_defragmenting)
+        return not (is_compacting or self._transfers.running or state.backend.is_defragmenting)
 
     def _start(self, reports: Mapping[int, SpaceReport | None]) -> None:
         member, reason = self._member, self._reason()

@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING
 from etcdpy.server.space.quota_compaction import HistorySearch
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
-    from etcdpy.server.scheduler import Job
+    from collections.abc import Callable
+
+    from etcdpy.server.scheduler import Job, Scheduler
+    from etcdpy.state.mvcc import Store
 
 # Fraction of the volume kept free. It covers a database copy of a quarter of the volume, the reserve, and
 # file system overhead.
@@ -39,8 +41,9 @@ class HistoryLimit:
         is_known: False until the history has been counted after a start or a compaction.
     """
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, scheduler: Scheduler, current_store: Callable[[], Store]) -> None:
+        self._scheduler = scheduler
+        self._current_store = current_store
         self._search: HistorySearch | None = None
         self._job: Job | None = None
         self._is_running = self._is_counted = False
@@ -48,7 +51,7 @@ class HistoryLimit:
 
     def room_bytes(self, volume_bytes: int, log_bytes: int) -> int | None:
         """Return by how many bytes the database may still grow, or None if the limit does not apply."""
-        backend, limit = self._member.state.backend, database_bytes_max(volume_bytes, log_bytes)
+        backend, limit = self._current_store().backend, database_bytes_max(volume_bytes, log_bytes)
         if volume_bytes < VOLUME_SEGMENTS_MIN * log_bytes or backend.size_bytes < MEASURE_SHARE * limit:
             self.is_known = True
             return None
@@ -60,7 +63,7 @@ class HistoryLimit:
 
     def _measure(self, volume_bytes: int) -> int:
         """Return the bytes of history counted so far, and schedule the counting of newer revisions."""
-        store, search = self._member.state.store, self._search
+        store, search = self._current_store(), self._search
         if search is None or not search.is_for(store):
             search = self._search = HistorySearch(store, volume_bytes)
             self._is_counted = False
@@ -69,14 +72,14 @@ class HistoryLimit:
         else:
             return search.freed_bytes
         if self._job is None:
-            self._job = self._member.scheduler.job("history_size", self._step, lambda: int(self._is_running))
+            self._job = self._scheduler.job("history_size", self._step, lambda: int(self._is_running))
         self._is_running = True
         self._job.wake()
         return search.freed_bytes
 
     def _step(self) -> bool:
-        member, search = self._member, self._search
+        search = self._search
         assert search is not None, "no search has begun"
-        self._is_running = search.is_for(member.state.store) and search.step(member.scheduler.rows_max)
+        self._is_running = search.is_for(self._current_store()) and search.step(self._scheduler.rows_max)
         self._is_counted = self._is_counted or not self._is_running
         return self._is_running

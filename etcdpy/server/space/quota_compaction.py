@@ -16,7 +16,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.actions import Action
-from etcdpy.server.space.reports import has_room
+from etcdpy.server.space_report import has_room
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.reader import AFTER

@@ -9,30 +9,38 @@ from etcdpy.server.space.alarm_clearing import AlarmClearing
 from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
 from etcdpy.server.space.own_alarm import OwnAlarm
 from etcdpy.server.space.quota_compaction import QuotaCompaction
-from etcdpy.server.space.reports import SpaceReport
 from etcdpy.server.space.volumes import VolumeMonitor
+from etcdpy.server.space_report import SpaceReport
 
 if TYPE_CHECKING:
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import Peers
     from etcdpy.server.platform import Platform
-    from etcdpy.server.space.reports import PeerSpace
+    from etcdpy.server.snapshots.sending import SnapshotTransfers
 
 
 class Space:
     """The space management tasks of one member. They never affect whether a committed entry is applied."""
 
-    def __init__(self, member: Member, storage: RaftStorage, peers: PeerSpace, platform: Platform) -> None:
+    def __init__(
+        self,
+        member: Member,
+        storage: RaftStorage,
+        peers: Peers,
+        transfers: SnapshotTransfers,
+        platform: Platform,
+    ) -> None:
         self._member = member
         scale = platform.limits.maintenance_time_scale
         self.actions = Actions(member.log)
         self.alarm = OwnAlarm(member)
         self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
         self._defragmentation = AutoDefragmentation(
-            member, peers, self.alarm, self.volumes, self.actions, scale
+            member, peers.calls, self.alarm, self.volumes, transfers, self.actions, scale
         )
         self._clearing = AlarmClearing(
-            member, peers, self.alarm, self.volumes, self._defragmentation, self.actions, scale
+            member, peers.calls, self.alarm, self.volumes, self._defragmentation, self.actions, scale
         )
         self._compaction = (
             QuotaCompaction(member, self.actions, scale) if member.config.compact_on_quota else None

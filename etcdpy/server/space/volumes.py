@@ -37,10 +37,11 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import Peers
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.space.own_alarm import OwnAlarm
-    from etcdpy.server.space.reports import PeerSpace, SpaceReport
+    from etcdpy.server.space_report import SpaceReport
     from etcdpy.storage.backend.volume import Volume
 
 DATA, WAL = "data", "wal"
@@ -91,7 +92,7 @@ class VolumeMonitor:
         self,
         member: Member,
         storage: RaftStorage,
-        peers: PeerSpace,
+        peers: Peers,
         alarm: OwnAlarm,
         actions: Actions,
         volume_of: Callable[[Path], Volume | None],
@@ -108,9 +109,9 @@ class VolumeMonitor:
         self.writable_bytes: int | None = None
         self.removals_max = sys.maxsize
         self.needs_log_trimmed = False
-        self._history_limit = HistoryLimit(member)
+        self._history_limit = HistoryLimit(member.scheduler, lambda: member.state.store)
         self._are_sizes_checked = False
-        self._waiting_flush = WaitingFlush(member)
+        self._waiting_flush = WaitingFlush(member.log)
         self._warnings: dict[str, tuple[float, int]] = {}  # (time, free bytes) at each volume's last warning
         self._copy_gives_way = False  # whether a running defragmentation aborts before the volume fills
         self._needed_since: float | None = None
@@ -135,7 +136,7 @@ class VolumeMonitor:
             and now >= self._peers_due_at
         ):
             self._peers_due_at = None
-            self._peers.fetch_space(self._note_peers, needs_size=False)
+            self._peers.calls.fetch_space(self._note_peers, needs_size=False)
         if writable is None or not self._is_needed_for_quorum():
             self._needed_since = None
         elif self._needed_since is None:
@@ -146,7 +147,9 @@ class VolumeMonitor:
         room = None if writable is None else self._room_for_changes()
         self.removals_max = sys.maxsize if room is None else max(room // REMOVAL_BYTES, REMOVALS_MIN)
         available = self.by_name[DATA].available_bytes if DATA in self.by_name else 0
-        self._waiting_flush.tick(now, available, is_needed=self._needed_since is not None)
+        self._waiting_flush.tick(
+            member.state.backend, now, available, is_needed=self._needed_since is not None
+        )
         member.is_short_of_disk = self._is_needed or self._is_peer_full()
         if self._is_needed and writable is not None and writable < 0 and not self._copy_gives_way:
             self._raise_alarm()
@@ -235,7 +238,7 @@ class VolumeMonitor:
         # Count free pages toward the reserve, so that writes can continue after a compaction.
         compacted = backend.quota_bytes - backend.live_bytes
         reserve -= min(backend.size_bytes - backend.size_in_use_bytes, compacted, reserve // 2)
-        pending = member.pending_bytes
+        pending = member.inbox.pending.size_bytes
         unwritten = backend.growth_bytes + FILE_FACTOR * pending
         room = data.available_bytes - reserve - unwritten
         # If the segment is full, the next one is being allocated and may already count as used space.
@@ -323,10 +326,10 @@ class VolumeMonitor:
         Args:
             growth_bytes: the expected growth of every member's database file.
         """
-        member = self._member
+        member, active_since = self._member, self._peers.transport.active_since
         voters, size = member.node.conf_state.voters, member.state.backend.size_bytes + growth_bytes
         others = sum(
-            member.connections.active_since(voter) is not None and size <= self._peer_limits.get(voter, size)
+            active_since(voter) is not None and size <= self._peer_limits.get(voter, size)
             for voter in voters
             if voter != member.member_id
         )

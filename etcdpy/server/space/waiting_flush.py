@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 from etcdpy.storage.backend.volume import SPARE_BYTES
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.storage.backend import Backend
 
 # A flush is retried when more disk space is free, and otherwise at this interval, since it may fit into freed
 # pages.
@@ -25,24 +26,23 @@ UNNEEDED_S_MAX = 5.0
 class WaitingFlush:
     """Tracks and retries a flush that is waiting for disk space."""
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
+    def __init__(self, log: Logger) -> None:
+        self._log = log
         self._tried_at: float | None = None
         self._tried_with_bytes = 0
         self._needed_at = 0.0
 
-    def tick(self, now: float, available_bytes: int, *, is_needed: bool) -> None:
+    def tick(self, backend: Backend, now: float, available_bytes: int, *, is_needed: bool) -> None:
         """Retry or abandon the flush, based on the free space and whether the quorum needs this member."""
-        backend, log = self._member.state.backend, self._member.log
         if backend.lack_of_room is None:
             if self._tried_at is not None:
                 self._tried_at = None
-                log.info("database writes have resumed")
+                self._log.info("database writes have resumed")
             return
         if self._tried_at is None:
             self._tried_at = self._needed_at = now
             self._tried_with_bytes = available_bytes
-            log.warn("cannot write the database; reads continue", error=backend.lack_of_room)
+            self._log.warn("cannot write the database; reads continue", error=backend.lack_of_room)
         if is_needed:
             self._needed_at = now
         if now - self._needed_at > UNNEEDED_S_MAX:

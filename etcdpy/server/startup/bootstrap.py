@@ -51,8 +51,7 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
-    from etcdpy.server.platform import Limits, Platform, StatePlatform
-    from etcdpy.server.startup.databases import Databases
+    from etcdpy.server.platform import Databases, Limits, Platform, StatePlatform
     from etcdpy.state.cluster.member import Member as ClusterMember
     from etcdpy.storage.backend import Backend
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.server.snapshots import ReceivedDatabases
@@ -21,33 +21,6 @@ if TYPE_CHECKING:
 
 # How long startup waits for a cold database file to load into memory. The rest loads in the background.
 WARMING_S_MAX = 5.0
-
-
-class Databases(Protocol):
-    """Opens and replaces a member's database. The simulator has its own implementation."""
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether there is no database yet."""
-        ...
-
-    def open(self, metrics: BackendMetrics | None = None) -> Backend:
-        """Open or create the database.
-
-        Args:
-            metrics: existing counters to keep using.
-        """
-        ...
-
-    def install(self, index: int) -> None:
-        """Replace the database, which must not be open, with that of the received snapshot at `index`.
-
-        Raises:
-            OSError: there is no such database.
-        """
-
-    def clean(self, up_to_index: int | None = None) -> None:
-        """Remove received databases that were not installed: all, or those up to an index."""
 
 
 class DatabaseFiles:

@@ -18,8 +18,9 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.server.member import Member
-    from etcdpy.server.member_api import MemberApi
     from etcdpy.server.proposals import Result
+
+    Hashed = Callable[[str | None, Exception | None], None]
 
 ROOT = "root"
 # The auth revision once the root user exists and has its role. Disabling auth raises the revision further.
@@ -29,9 +30,9 @@ REVISION_CREATED = 3
 class RootUserSetup:
     """Creates the root user and enables auth."""
 
-    def __init__(self, member: Member, api: MemberApi, password: str) -> None:
+    def __init__(self, member: Member, hash_password: Callable[[str, Hashed], None], password: str) -> None:
         self._member = member
-        self._api = api
+        self._hash_password = hash_password
         self._password = password
         self._done: Callable[[Exception | None], None] = lambda error: None
 
@@ -42,7 +43,7 @@ class RootUserSetup:
             done(None)
             return
         try:
-            self._api.hash_password(self._password, self._hashed)
+            self._hash_password(self._password, self._hashed)
         except ServerError as error:
             done(error)
 

@@ -160,6 +160,8 @@ class SimBackups:
             process.machine.volumes = {"snap": _SMALL_VOLUME, "wal": _SMALL_VOLUME}
         environment = Environment(
             member=process.member,
+            publishing=process.runtime.background.publishing,
+            volumes=process.runtime.background.space.volumes,
             storage=process.runtime.storage,
             platform=process.platform,
             archive=Archive(self.stores[member_id]),
@@ -169,7 +171,7 @@ class SimBackups:
             raises_bugs=True,
         )
         environment = replace(environment, release=self.releases.get(member_id, environment.release))
-        process.member.background.observer = self.archivers[member_id] = Archiver(environment)
+        process.runtime.background.observer = self.archivers[member_id] = Archiver(environment)
 
     def _maybe_fail(self, share: float) -> None:
         if share and self._rng.random() < share:

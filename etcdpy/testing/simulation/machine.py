@@ -22,6 +22,7 @@ from etcdpy.raft.raw_node import RawNode
 from etcdpy.server.errors import PermanentlyRemoved
 from etcdpy.server.member import Member
 from etcdpy.server.platform import Limits, MemberLoop, Platform
+from etcdpy.server.raft_loop import RaftLoop
 from etcdpy.server.runtime import Runtime
 from etcdpy.server.scheduler import ROWS_MAX, Scheduler
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
@@ -128,16 +129,9 @@ class World:
 
 
 class CheckedMember(Member):
-    """A member that reports its Raft output and applied state to the invariant checkers."""
+    """A member that checks how much work each of its callbacks does."""
 
     process: Process
-
-    def next_ready(self) -> Ready | None:
-        ready = super().next_ready()
-        if ready is not None:
-            self.process.world.raft_checker.ready(self.node, ready)
-            self.process.unsaved = ready if ready.must_sync else None
-        return ready
 
     def run(self, callback: Callable[[], None]) -> None:
         backend = self.process.backend
@@ -155,21 +149,42 @@ class CheckedMember(Member):
             self.process.loop.fail(error)  # otherwise the peer port would hide it by closing the connection
             raise
 
+
+class CheckedLoop(RaftLoop):
+    """A Raft loop that reports its output and the applied state to the invariant checkers."""
+
+    _member: CheckedMember
+
+    def next_ready(self) -> Ready | None:
+        ready = super().next_ready()
+        if ready is not None:
+            self._member.process.world.raft_checker.ready(self._member.node, ready)
+            self._member.process.unsaved = ready if ready.must_sync else None
+        return ready
+
     def apply(self, ready: Ready) -> None:
-        index = self.applied_index
+        index = self._member.applied_index
         super().apply(ready)
-        self._check_applied(is_changed=self.applied_index > index)
+        self._check_applied(is_changed=self._member.applied_index > index)
 
     def report_applied(self) -> None:
         self._check_applied(is_changed=True)
         super().report_applied()
 
     def _check_applied(self, *, is_changed: bool) -> None:
-        self.process.record_lessor_role()
-        self.process.world.raft_checker.check_history_id(self.member_id, self.history.id)
-        if is_changed and not self.node.has_unsaved_snapshot:
-            self.process.check_store()
-            self.process.world.raft_checker.configured(self.applied_index, self.node.conf_state.voters)
+        member, process = self._member, self._member.process
+        process.record_lessor_role()
+        process.world.raft_checker.check_history_id(member.member_id, member.history.id)
+        if is_changed and not member.node.has_unsaved_snapshot:
+            process.check_store()
+            process.world.raft_checker.configured(member.applied_index, member.node.conf_state.voters)
+
+
+class CheckedRuntime(Runtime):
+    """Assembles a member from the checked classes."""
+
+    member_type = CheckedMember
+    loop_type = CheckedLoop
 
 
 def founding_entries(cluster: Cluster) -> list[Entry]:
@@ -234,7 +249,7 @@ class Machine:
 
 
 class SimDatabases:
-    """Implements `server.startup.databases.Databases` for a simulated machine."""
+    """Implements `server.platform.Databases` for a simulated machine."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -318,26 +333,27 @@ class Process:
             volume_of=lambda directory: machine.volumes.get(directory.name),
             boot_clock=lambda: world.clock.now + machine.suspended_s,
         )
-        self.runtime = runtime = Runtime(machine.config, world.log, machine.cluster, platform, CheckedMember)
+        self.runtime = runtime = CheckedRuntime(
+            machine.config, world.log, machine.cluster, platform, self._failed
+        )
         self.member = runtime.member
         cast("CheckedMember", self.member).process = self
         self.node = self.member.node
         self.node.read_index = self._read_index  # type: ignore[method-assign]
         world.raft_checker.restarted(self.node)
         self.loop.after_event = MemberView(world.raft_checker, self.node).check_progress
-        self.member.on_failure = self._failed
         self.peer_api = SimLocalMember(self)
         self.run_pending(self._open_peer_port)
-        self.member.background.space.actions.on_action = self._count_action
+        runtime.background.space.actions.on_action = self._count_action
         self.raft_loop = runtime.raft_loop
         world.on_start(self)
-        self.raft_loop.wake()
+        self.member.wakeup.wake()
 
     def _open_peer_port(self) -> None:
         machine, runtime = self.machine, self.runtime
         self.peers = peers = PeerPort(self.peer_api, self.member, self.world.log)
-        runtime.connect(self, Sender(self), peers.transport, peers.calls)
-        self.api = self.peer_api.api = runtime.api
+        runtime.connect(self, Sender(self), peers)
+        self.api = runtime.api
 
         async def start() -> None:
             await peers.bind(machine.config.listen_peer_urls)

@@ -87,7 +87,7 @@ class SimLocalMember(PeerApi):
     """
 
     def __init__(self, process: Process) -> None:
-        super().__init__(process.member, process.runtime.hashing)
+        super().__init__(process.runtime)
         self._process = process
         self._world = process.world
         self.renewed_at: dict[int, float] = {}
@@ -115,7 +115,7 @@ class SimLocalMember(PeerApi):
 
     async def open_snapshot(self, message: Message) -> tuple[Message, _OutgoingDatabase]:
         """Return a snapshot of the current state instead of Raft's older one, as the real server does."""
-        self.member.outgoing_snapshots += 1
+        self._runtime.background.transfers.running += 1
         backend, flushed = self._process.backend, self._process.loop.create_future()
 
         def take_view(error: BackendError | None) -> None:

@@ -22,7 +22,7 @@ from etcdpy.config.settings import Config
 from etcdpy.raft.messages import Message, Role
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space.reports import has_room
+from etcdpy.server.space_report import has_room
 from etcdpy.state.cluster import Member
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.proto import rpc_pb2 as pb
-    from etcdpy.server.member import Member as RunningMember
 
 TRACE_EVENTS = 60
 HEARTBEAT_MS = 100
@@ -550,7 +549,7 @@ class Simulator:
             and {member.id for member in members[0].state.membership.members} == set(self.machines)
             and not any(member.state.store.compactor.is_pending for member in members)
             and not (self._awaits_leases and any(len(member.state.lessor) for member in members))
-            and not _must_clear_alarm(members)
+            and not _must_clear_alarm([one for one in processes if one is not None])
             and (self._backups is None or self._backups.is_calm)
         )
 
@@ -600,10 +599,11 @@ _FAULTS = {
 _NAMES = [*_FAULTS, "reset"]
 
 
-def _must_clear_alarm(members: list[RunningMember]) -> bool:
+def _must_clear_alarm(processes: list[Process]) -> bool:
     """Return whether a member still has a quota alarm although every member's live data fits the quota."""
-    return any(member.background.space.alarm.cause is Cause.QUOTA for member in members) and all(
-        has_room(member.state.backend.live_bytes, member.state.quota.limit_bytes) for member in members
+    states = [process.member.state for process in processes]
+    return any(one.runtime.background.space.alarm.cause is Cause.QUOTA for one in processes) and all(
+        has_room(state.backend.live_bytes, state.quota.limit_bytes) for state in states
     )
 
 

@@ -28,9 +28,9 @@ from etcdpy.server.apply.fast_requests import (
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.txn import apply_put
+from etcdpy.server.counters import MemberMetrics
 from etcdpy.server.errors import NotSupported, ServerError
 from etcdpy.server.proposals import Done, RequestIds, Result
-from etcdpy.server.report.counters import MemberMetrics
 from etcdpy.server.scheduler import Scheduler
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore, SimpleTokens
 from etcdpy.state.lease import LeaseError, LeaseNotFound, Lessor

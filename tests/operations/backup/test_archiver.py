@@ -196,7 +196,7 @@ def test_a_gap_is_recorded_and_closed_by_a_base(cause):
     if cause == "outage":
         cluster.set_down(True)
     else:
-        machine.process.member.background.observer = None
+        machine.process.runtime.background.observer = None
         machine.process.runtime.storage.hold_entries(0)
     cluster.write(15.0, value=bytes(1000), pause_s=0.1)
     assert len(machine.disk.list_directory(machine.config.data_dir / "member/wal")) < 10

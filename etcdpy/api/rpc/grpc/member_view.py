@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
+    from etcdpy.server.counters import MemberMetrics
     from etcdpy.server.logins import Caller
     from etcdpy.server.proposals import Done, RequestIds
-    from etcdpy.server.report.counters import MemberMetrics
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.state import State

@@ -115,7 +115,7 @@ class Archiver:
         self._watch_leader(now)
         if self._wall_clock.tick():
             # Propose an entry, so that a new segment records the clock step.
-            self._member.background.publishing.propose(lambda _: None)
+            self._environment.publishing.propose(lambda _: None)
         self.backlog.tick()
         self._maybe_begin()
         self.report.tick(self.unarchived_age_s, lacks_recipient=self.lacks_recipient)
@@ -290,7 +290,7 @@ class Archiver:
 
         No other history contains that entry, so it identifies a new timeline.
         """
-        if not self._has_begun and self._member.background.publishing.is_published:
+        if not self._has_begun and self._environment.publishing.is_published:
             self._has_begun = True
             self.backlog.add_applied()
             self._task.start(self._begin())

@@ -301,7 +301,7 @@ class Backlog:
         Nothing is retained while the log's volume is low on space, or before the member has found its
         timeline.
         """
-        volume = self._member.background.space.volumes.by_name.get(WAL)
+        volume = self._environment.volumes.by_name.get(WAL)
         has_room = volume is None or volume.available_bytes > 2 * PLENTY_BYTES
         is_needed = has_room and self.notes.place is not None
         storage = self._environment.storage

@@ -173,7 +173,7 @@ class Bases:
             problem = result.error and BackupError(f"cannot make a base without a quorum: {result.error}")
             done(None, problem)
 
-        self._environment.member.background.publishing.propose(applied)
+        self._environment.publishing.propose(applied)
 
     async def _open(self) -> tuple[BaseReader, BaseState]:
         environment, backlog = self._environment, self._backlog

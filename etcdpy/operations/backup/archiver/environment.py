@@ -15,9 +15,11 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.survey import Survey
     from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
     from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.background.publishing import Publishing
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Platform, Worker
+    from etcdpy.server.space.volumes import VolumeMonitor
 
 MIB = 1 << 20
 
@@ -68,6 +70,8 @@ class Environment:
     """
 
     member: Member
+    publishing: Publishing
+    volumes: VolumeMonitor
     storage: RaftStorage
     platform: Platform
     archive: Archive

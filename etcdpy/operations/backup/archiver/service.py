@@ -64,9 +64,11 @@ class Backup:
     def attach(self, runtime: Runtime, platform: Platform) -> None:
         """Create the archiver for a member that has not started yet."""
         self._member = member = runtime.member
-        member.background.observer = self.archiver = Archiver(
+        runtime.background.observer = self.archiver = Archiver(
             Environment(
                 member=member,
+                publishing=runtime.background.publishing,
+                volumes=runtime.background.space.volumes,
                 storage=runtime.storage,
                 platform=platform,
                 archive=self._archive,

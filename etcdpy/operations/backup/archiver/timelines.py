@@ -244,7 +244,7 @@ class Timelines:
         self._uncertain = ends, same_since if ends == earlier else now, since
         limit_s = UNCERTAIN_INTERVALS * self._environment.interval_s + member.request_timeout_s
         if now - self._uncertain[1] < limit_s and now - since < MOVING_FACTOR * limit_s:
-            member.background.publishing.propose(lambda _: None)  # in case the cluster is idle
+            self._environment.publishing.propose(lambda _: None)  # in case the cluster is idle
             raise NotReady
 
     def _report_lost(self, timeline_id: str) -> None:

@@ -9,10 +9,6 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 SPACE_PATH = "/etcdpy/space"
 # Writes may resume once a member is below this fraction of its quota.
@@ -65,16 +61,3 @@ class SpaceReport:
         """Parse a response to `/metrics`. Return None if it lacks the size or the quota."""
         size, quota = _SIZE.search(body), _QUOTA.search(body)
         return None if size is None or quota is None else cls(int(float(size[1])), int(float(quota[1])))
-
-
-class PeerSpace(Protocol):
-    """Fetches the space reports of the other members."""
-
-    def fetch_space(
-        self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
-    ) -> None:
-        """Call `done` with each peer's report, or None for a peer that did not respond.
-
-        Args:
-            needs_size: whether to fall back to `/metrics` for peers that do not serve reports.
-        """

@@ -1,0 +1,91 @@
+"""What a member needs from its peer port, which `etcdpy.api.peer` implements."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from etcdpy.proto import rpc_pb2 as pb
+    from etcdpy.raft.messages import Message
+    from etcdpy.server.proposals import Done
+    from etcdpy.server.space_report import SpaceReport
+    from etcdpy.state.cluster.version import Version
+
+
+@dataclass(frozen=True, slots=True)
+class PeerHash:
+    """Another member's response to HashKV."""
+
+    hash: int
+    revision: int
+    compact_revision: int
+
+
+class Transport(Protocol):
+    """Sends raft messages to the other members."""
+
+    def send(self, messages: Sequence[Message]) -> None:
+        """Send the messages. Never blocks; messages may be lost."""
+
+
+class Connections(Protocol):
+    """State of the connections to the other members."""
+
+    def active_since(self, member_id: int) -> float | None:
+        """Return when the connection to a member was established (local clock), or None if it is down."""
+
+    def is_lost(self, member_id: int) -> bool:
+        """Return whether a previously connected member is now unreachable."""
+
+    def is_gone(self, member_id: int) -> bool:
+        """Return whether a member's port refuses connections and no connection to it is open."""
+
+
+class PeerRequests(Protocol):
+    """Sends requests other than Raft messages to the other members."""
+
+    def renew_lease(self, lease_id: int, done: Done) -> None:
+        """Renew a lease on the leader."""
+
+    def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
+        """Look up a lease on the leader."""
+
+    def promote(self, member_id: int, token: str, done: Done) -> None:
+        """Promote a learner on the leader, using the caller's auth token."""
+
+    def leader_changed(self, leader_id: int, /) -> None:
+        """Redirect the requests that wait for the leader. The ID is 0 if there is no leader."""
+
+    def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
+        """Call `done` with each peer's version, or None for a peer that did not respond."""
+
+    def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
+        """Call `done` with each peer's HashKV at a revision, or None for a peer that did not respond."""
+
+    def fetch_space(
+        self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
+    ) -> None:
+        """Call `done` with each peer's report, or None for a peer that did not respond.
+
+        Args:
+            needs_size: whether to fall back to `/metrics` for peers that do not serve reports.
+        """
+
+
+class Peers(Protocol):
+    """The peer port, whose connections follow the membership."""
+
+    @property
+    def transport(self) -> Connections: ...
+
+    @property
+    def calls(self) -> PeerRequests: ...
+
+    def update_peers(self) -> None:
+        """Called after a configuration change has been applied."""
+
+    def reset_peers(self) -> None:
+        """Called after a snapshot has replaced the membership."""
