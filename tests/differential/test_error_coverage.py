@@ -133,8 +133,8 @@ ELSEWHERE: dict[tuple[str, str], tuple[str, ...]] = {
     ("cluster/test_cluster_refusals.py", "test_writes_are_refused_when_too_many_wait"): (
         "etcdserver: too many requests",
     ),
-    ("rpc/test_other_services.py", "test_check_and_list_return_the_status"): ("unknown service",),
-    ("rpc/test_other_services.py", "test_failed_renewal_ends_the_stream"): ("not a primary lessor",),
+    ("api/rpc/test_other_services.py", "test_check_and_list_return_the_status"): ("unknown service",),
+    ("api/rpc/test_other_services.py", "test_failed_renewal_ends_the_stream"): ("not a primary lessor",),
     ("differential/test_error_cluster.py", "test_errors_without_a_leader"): (
         "etcdserver: unhealthy cluster",
         "etcdserver: not leader",
@@ -146,7 +146,7 @@ ELSEWHERE: dict[tuple[str, str], tuple[str, ...]] = {
     ("differential/test_error_cluster.py", "test_errors_of_learners"): (
         "etcdserver: rpc not supported for learner",
     ),
-    ("rpc/test_kv_service.py", "test_reads_fail_without_confirmation_or_with_a_future_revision"): (
+    ("api/rpc/test_kv_service.py", "test_reads_fail_without_confirmation_or_with_a_future_revision"): (
         "etcdserver: leader changed",
     ),
     ("cluster/test_cluster_refusals.py", "test_timeouts_name_their_reason"): (
@@ -159,7 +159,7 @@ ELSEWHERE: dict[tuple[str, str], tuple[str, ...]] = {
     ("interop/test_interop_entries.py", "test_deeply_nested_txns_of_etcd_are_applied"): (
         "etcdserver: txns are nested more than 49 levels deep",
     ),
-    ("rpc/test_router.py", "test_checks_run_in_the_order_of_etcd"): ("etcdserver: not capable",),
+    ("api/rpc/test_router.py", "test_checks_run_in_the_order_of_etcd"): ("etcdserver: not capable",),
     ("differential/test_error_cases.py", "test_errors_about_root_role_and_unstarted_members"): (
         "etcdserver: root user does not have root role",
     ),
@@ -173,10 +173,10 @@ ELSEWHERE: dict[tuple[str, str], tuple[str, ...]] = {
         "etcdserver: revision of auth store is old",
         "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old",
     ),
-    ("auth/test_auth_errors.py", "test_login_at_a_member_without_a_private_key_is_refused"): (
+    ("state/auth/test_auth_errors.py", "test_login_at_a_member_without_a_private_key_is_refused"): (
         "auth: token signing attempted with verify-only key",
     ),
-    ("auth/test_auth_tokens.py", "test_key_of_another_curve_is_refused"): ("key is invalid",),
+    ("state/auth/test_auth_tokens.py", "test_key_of_another_curve_is_refused"): ("key is invalid",),
     ("differential/test_lock_election.py", "test_waiting_lock_with_revoked_lease_fails"): (
         "mutex: session is expired",
     ),
@@ -185,7 +185,7 @@ ELSEWHERE: dict[tuple[str, str], tuple[str, ...]] = {
         "election: not leader",
         '"leader" field must be provided',
     ),
-    ("auth/test_auth_advisories.py", "test_new_watches_are_refused_after_a_permission_was_revoked"): (
+    ("state/auth/test_auth_advisories.py", "test_new_watches_are_refused_after_a_permission_was_revoked"): (
         "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token",
     ),
 }

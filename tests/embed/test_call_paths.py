@@ -25,7 +25,9 @@ LINK = re.compile(r"\[`([\w.]+)`\]\(\.\./etcdpy/([\w/]+\.py)\)")
 def test_path_is_short_and_documented(name: str) -> None:
     path = asyncio.run(call_path.PATHS[name]())
     if name in CALLS_MAX:
-        assert sum(not file.startswith("proto/wire/") for file, _ in path.calls) <= CALLS_MAX[name], path.calls
+        assert sum(not file.startswith("proto/wire/") for file, _ in path.calls) <= CALLS_MAX[name], (
+            path.calls
+        )
     page = (ROOT / "docs" / "design.md").read_text()
     section = page.partition(f"### {SECTIONS[name]}\n")[2].partition("\n#")[0]
     documented = [(file, function) for function, file in LINK.findall(section)]

@@ -16,6 +16,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.urls import Url
 from etcdpy.storage.backend import BackendFull
+from etcdpy.storage.backend.backend import write_batch
 
 
 async def call(channel: grpc.aio.Channel, path: str, request: object, response: type) -> object:
@@ -159,11 +160,14 @@ def test_directory_in_use_is_refused(tmp_path: Path) -> None:
 def test_failed_backend_write_stops_the_member_and_loses_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def raise_backend_full(*_: object) -> None:
-        raise BackendFull("no space left on device")
-
     async def write_key() -> None:
         server = await embed.start(Config.for_test(tmp_path), Logger.silent())
+
+        def raise_backend_full(*arguments, **options):
+            if server.member.state.store.revision == 1:  # the start's own flush may come before the put
+                return write_batch(*arguments, **options)
+            raise BackendFull("no space left on device")
+
         try:
             async with grpc.aio.insecure_channel(server.client_urls[0].removeprefix("http://")) as channel:
                 with monkeypatch.context() as patched:

@@ -222,22 +222,10 @@ def test_flag_is_used_or_refused_or_known_to_be_ineffective(name: str) -> None:
 PACKAGE = Path(ROOT) / "etcdpy"
 SOURCES = {
     path: path.read_text()
-    for name in (
-        "server",
-        "logs",
-        "rpc",
-        "peer",
-        "tls",
-        "cluster",
-        "auth",
-        "tracing",
-        "backup",
-        "join",
-        "http1",
-    )
+    for name in ("server", "config/logs", "api", "net", "state", "operations")
     for path in (PACKAGE / name).rglob("*.py")
-    if path.name != "startup_settings.py"
-} | {path: path.read_text() for path in (PACKAGE / "embed.py", PACKAGE / "cli.py")}
+    if path.name != "startup_settings.py" and not {"doctor", "console"} & set(path.parts)
+} | {path: path.read_text() for path in (PACKAGE / "embed.py", PACKAGE / "commands/cli.py")}
 
 
 def readers_of(name: str) -> list[Path]:
