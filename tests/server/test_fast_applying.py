@@ -7,13 +7,14 @@ from collections import Counter
 from types import SimpleNamespace
 
 import pytest
+from google.protobuf.message import Message
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.config.settings import Config
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
-from etcdpy.server.apply.requests import decode_body
+from etcdpy.server.apply.requests import convert_request, decode_body
 from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import build_state
@@ -70,6 +71,8 @@ class Replica:
             state.auth.disable(pb.AuthDisableRequest())
 
     def apply(self, kind, request, needs_response=True):
+        if isinstance(request, Message):
+            request = convert_request(kind, request)
         info = AuthInfo("user", self.state.auth.revision)
         result = self.state.applier.apply(kind, request, info, 1, needs_response, 100)
         self.state.hub.flush()
@@ -140,8 +143,8 @@ def test_states_and_results_are_equal(replicas):
         assert fast.contents() == general.contents()
     assert fast.delivered
     for error in ("NoneType", "PermissionDenied", "Corrupt"):
-        assert all(outcomes[form, error] for form in ("SimplePut", "SimpleDelete", "SimpleTxn")), outcomes
-    assert all(outcomes["SimpleTxn", error] for error in ("NoSpace", "LeaseNotFound")), outcomes
+        assert all(outcomes[form, error] for form in ("DecodedPut", "DecodedDelete", "ShortTxn")), outcomes
+    assert all(outcomes["ShortTxn", error] for error in ("NoSpace", "LeaseNotFound")), outcomes
 
 
 GUARDED_BY_VALUE = pb.TxnRequest(

@@ -10,26 +10,23 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
-from etcdpy.server.apply.fast_requests import (
+from etcdpy.proto.wire.fast_requests import (
     COMPARES_MAX,
-    SimpleDelete,
-    SimplePut,
-    SimpleTxn,
-    fast_apply_put,
-    fast_apply_txn,
     fast_decode_delete,
     fast_decode_put,
     fast_decode_txn,
 )
+from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, MessageTxn, convert_put
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only
-from etcdpy.server.apply.txn import apply_put
+from etcdpy.server.apply.requests import convert_request
+from etcdpy.server.apply.short_writes import apply_short_txn
 from etcdpy.server.errors import KeyNotFound, ServerError
 from etcdpy.state.auth import NO_USER
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend
-from tests.support.applying import apply_txn, as_message, without_empty_unions
+from tests.support.applying import apply_txn, as_message, execute_put, without_empty_unions
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -98,6 +95,12 @@ def test_put_is_decoded_as_by_protobuf(request: PutRequest) -> None:
         assert simple is not None
         assert (simple.key, simple.value, simple.lease) == (request.key, request.value, request.lease)
         assert as_message(simple) == request
+
+
+@given(puts() | deletes() | txns())
+def test_conversion_keeps_all_fields(request) -> None:
+    kind = {PutRequest: "put", DeleteRangeRequest: "delete_range", TxnRequest: "txn"}[type(request)]
+    assert as_message(convert_request(kind, request)) == without_empty_unions(request)
 
 
 @given(deletes())
@@ -188,18 +191,17 @@ def test_fast_path_gives_the_same_results_as_the_general_path(
             decode = fast_decode_put if isinstance(request, PutRequest) else fast_decode_txn
             assert decode(data) is None
             continue
-        simple: SimplePut | SimpleTxn | None
         if isinstance(request, PutRequest):
             simple = fast_decode_put(data)
-            expected = general_twin.apply(apply_put, request)
-            found = fast_twin.apply(*((apply_put, request) if simple is None else (fast_apply_put, simple)))
+            expected = general_twin.apply(execute_put, request)
+            found = fast_twin.apply(execute_put, simple or request)
         elif is_txn_read_only(request):
             assert fast_decode_txn(data) is None
             continue
         else:
             simple = fast_decode_txn(data)
             expected = general_twin.apply(apply_txn, request)
-            found = fast_twin.apply(*((apply_txn, request) if simple is None else (fast_apply_txn, simple)))
+            found = fast_twin.apply(*((apply_txn, request) if simple is None else (apply_short_txn, simple)))
         assert found == expected, request
     assert fast_twin.state() == general_twin.state()
 
@@ -210,7 +212,8 @@ def test_fast_path_checks_the_same_permissions_in_the_same_order(request):
     is_put = isinstance(request, PutRequest)
     simple = (fast_decode_put if is_put else fast_decode_txn)(request.SerializeToString())
     asked = []
-    for form in (request, simple or request):
+    general = convert_put(request) if is_put else MessageTxn(request)
+    for form in (general, simple or general):
         auth = Mock()
         checks = PermissionChecks(auth, Mock(), Mock())
         checks.check_lease = auth.check_lease
@@ -229,9 +232,9 @@ def test_guarded_update_takes_the_fast_path() -> None:
     )
     simple = fast_decode_txn(update.SerializeToString())
     assert simple is not None
-    assert isinstance(simple.success, SimplePut)
-    assert (simple.success.lease, len(simple.success.value), simple.failure) == (2**62, 5000, b"k")
-    assert simple.compares[0].number == 7
+    assert isinstance(simple.success, DecodedPut)
+    assert (simple.success.lease, len(simple.success.value), simple.failure.key) == (2**62, 5000, b"k")
+    assert simple.compares()[0].number == 7
     assert as_message(simple) == update
 
 
@@ -243,5 +246,5 @@ def test_guarded_delete_takes_the_fast_path() -> None:
     )
     simple = fast_decode_txn(request.SerializeToString())
     assert simple is not None
-    assert isinstance(simple.success, SimpleDelete)
+    assert isinstance(simple.success, DecodedDelete)
     assert as_message(simple) == request

@@ -13,9 +13,8 @@ from hypothesis import strategies as st
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
+from etcdpy.proto.wire.lenient_decoder import decode_lenient
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut, SimpleTxn
-from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.state.auth import NO_USER, AuthInfo
 from tests.support.applying import as_message, without_empty_unions
@@ -92,7 +91,7 @@ def test_entry_is_decoded_as_by_protobuf(data: bytes) -> None:
     assert decoded is not None
     kind, request, info = decoded
     assert kind == expected
-    message = as_message(request) if isinstance(request, SimplePut | SimpleDelete | SimpleTxn) else request
+    message = as_message(request)
     assert without_empty_unions(message) == without_empty_unions(getattr(internal, kind))
     assert info == AuthInfo(internal.header.username, internal.header.auth_revision)
 
@@ -161,8 +160,8 @@ def test_txn_of_any_depth_is_decoded(levels: int) -> None:
     kind, request, info = decoded
     assert (kind, info) == ("txn", NO_USER)
     for _ in range(levels - 1):
-        request = request.success[0].request_txn
-    assert request.success[0].request_put.key == b"deep"
+        request = request.branch(True)[0]
+    assert request.branch(True)[0].key == b"deep"
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.kv_requests import DecodedPut
 from etcdpy.server.errors import NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
@@ -84,7 +85,7 @@ def test_a_member_knows_its_alarm_after_a_crash(is_flushed: bool) -> None:
     process = cluster.others(cluster.elect())[0]
     if not is_flushed:
         process.backend.should_flush = lambda now: False
-    assert not process.api.has_space(pb.PutRequest(key=b"key", value=bytes(QUOTA)))
+    assert not process.api.has_space(DecodedPut(b"key", bytes(QUOTA), 0))
     cluster.run_for(0.5)
     assert cluster.cause(process) is Cause.QUOTA
     process = cluster.restart(process)
@@ -99,7 +100,7 @@ def test_the_alarm_stays_while_a_reachable_member_may_be_full(report: SpaceRepor
     leader = cluster.elect()
     other = cluster.others(leader)[0]
     other.runtime.background.space.report = lambda: report
-    assert not leader.api.has_space(pb.PutRequest(key=b"key", value=bytes(QUOTA)))
+    assert not leader.api.has_space(DecodedPut(b"key", bytes(QUOTA), 0))
     cluster.run_for(25)
     assert cluster.alarms()
     reasons = [line["reason"] for line in logged(cluster, "this member does not clear the alarm")]

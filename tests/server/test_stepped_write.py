@@ -7,6 +7,7 @@ import random
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Store
@@ -33,9 +34,9 @@ class State:
         if isinstance(request, pb.LeaseRevokeRequest):
             write.revoke(request)
         elif isinstance(request, pb.TxnRequest):
-            write.txn(request, needs_response=True)
+            write.txn(MessageTxn(request), needs_response=True)
         else:
-            write.delete_range(request, needs_response=True)
+            write.delete_range(convert_delete(request), needs_response=True)
         return write
 
     def apply(self, request, between_steps=lambda: None):

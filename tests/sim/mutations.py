@@ -14,7 +14,7 @@ from unittest.mock import patch
 
 from etcdpy.api.peer.codec import MessageDecoder, MessageEncoder
 from etcdpy.net.http1 import client as http_client
-from etcdpy.proto.rpc_pb2 import DeleteRangeRequest
+from etcdpy.proto.wire.kv_requests import DecodedDelete, nested_txns
 from etcdpy.raft import election, leader
 from etcdpy.raft.log import Log
 from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, ReadState, Role
@@ -330,7 +330,7 @@ def skip_unreadable_entries() -> Any:
 
     def apply_request(self: Any, entry: Any) -> bool:
         kind, request, _ = decode_entry(entry.data) or ("", None, None)
-        is_nested = kind == "txn" and "request_txn" in str(request)
+        is_nested = kind == "txn" and len(nested_txns(request)) > 1
         return (is_nested and entry.data not in self._pending) or apply(self, entry)
 
     return patch.object(CommittedEntries, "_apply_request", apply_request)
@@ -368,7 +368,7 @@ def flush_half_an_entry() -> Any:
 
 def _decode_without_end(data: bytes) -> Any:
     decoded = decode_entry(data)
-    if decoded is not None and isinstance(decoded[1], DeleteRangeRequest):
+    if decoded is not None and isinstance(decoded[1], DecodedDelete):
         decoded[1].range_end = b""
     return decoded
 

@@ -1,12 +1,8 @@
 """Split a large serialized message into parts that can be parsed separately."""
 
 from collections.abc import Iterator
-from typing import Final
 
-from etcdpy.proto.wire.protobuf import decode_varint, field_bounds
-
-_VARINT: Final = 0
-_LENGTH_DELIMITED: Final = 2
+from etcdpy.proto.wire.protobuf import read_field
 
 
 class FieldRun:
@@ -29,12 +25,7 @@ def field_runs(data: bytes, start: int, end: int, bytes_max: int) -> Iterator[Fi
     """Split one of our own responses into runs of at most `bytes_max`. Only a single field may exceed it."""
     run: FieldRun | None = None
     while start < end:
-        tag, content = decode_varint(data, start)
-        if tag & 7 == _LENGTH_DELIMITED:
-            content, after = field_bounds(data, content, end)
-        else:
-            assert tag & 7 == _VARINT, f"a response has a field of wire type {tag & 7}"
-            after = decode_varint(data, content)[1]
+        tag, content, after = read_field(data, start, end)
         if run is not None and run.number == tag >> 3 and after - run.start <= bytes_max:
             run.end = after
             run.count += 1

@@ -1,9 +1,16 @@
-"""Encode and decode varints and length-delimited fields in protobuf's wire format.
+"""The primitives of protobuf's wire format: varints, tags and fields.
 
 These functions are called several times per request, so `encode_varint` looks up 14 bits at a time.
 """
 
 from typing import Final
+
+# Wire types. The tag of a field is `number << 3 | wire type`.
+VARINT: Final = 0
+LENGTH_DELIMITED: Final = 2
+START_GROUP: Final = 3
+END_GROUP: Final = 4
+FIXED_SIZES: Final = {1: 8, 5: 4}  # content bytes by wire type
 
 _PAIR_BITS: Final = 14
 _PAIR: Final = 1 << _PAIR_BITS
@@ -63,6 +70,16 @@ def decode_varint(data: bytes, offset: int) -> tuple[int, int]:
     return number, offset + 1
 
 
+def decode_minimal(data: bytes, offset: int, is_signed: bool) -> tuple[int, int]:
+    """Like `decode_varint` for an int64 or a uint64, but raise ValueError unless it is minimally encoded."""
+    if data[offset] < 128:
+        return data[offset], offset + 1
+    number, offset = decode_varint(data, offset)
+    if not data[offset - 1]:
+        raise ValueError("a varint that is longer than necessary")
+    return number if number >= 0 or is_signed else number + (1 << 64), offset
+
+
 def field_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
     """Return the start and end of a length-delimited field's content. Its length is at `offset`.
 
@@ -76,6 +93,29 @@ def field_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
     if not 0 <= size <= end - offset:
         raise ValueError("a field ends after its message")
     return offset, offset + size
+
+
+def read_field(data: bytes, offset: int, end: int) -> tuple[int, int, int]:
+    """Return the tag of any field at `offset`, and the start and end of its content. Group tags have none.
+
+    Raises:
+        ValueError, IndexError: the field is malformed or extends past `end`.
+    """
+    tag, start = decode_varint(data, offset)
+    wire_type = tag & 7
+    if wire_type == LENGTH_DELIMITED:
+        start, after = field_bounds(data, start, end)
+    elif wire_type == VARINT:
+        _, after = decode_varint(data, start)
+    elif wire_type in FIXED_SIZES:
+        after = start + FIXED_SIZES[wire_type]
+    elif wire_type in (START_GROUP, END_GROUP):
+        after = start
+    else:
+        raise ValueError("an invalid wire type")
+    if after > end:
+        raise ValueError("a field ends after its message")
+    return tag, start, after
 
 
 def encode_field(tag: bytes, data: bytes) -> bytes:

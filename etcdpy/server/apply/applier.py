@@ -10,19 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.apply import txn as txns
+from etcdpy.proto.wire.kv_requests import DecodedPut, ShortTxn, nested_txns
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
-from etcdpy.server.apply.fast_requests import (
-    SimpleDelete,
-    SimplePut,
-    SimpleTxn,
-    fast_apply_delete,
-    fast_apply_put,
-    fast_apply_txn,
-)
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.request_kinds import RequestKind
+from etcdpy.server.apply.short_writes import EMPTY_RESPONSE, apply_delete_key, apply_short_txn
 from etcdpy.server.apply.stepped_write import SteppedWrite
+from etcdpy.server.apply.txn import apply_put
 from etcdpy.server.errors import Corrupt, NoSpace, NotSupported, ServerError
 from etcdpy.server.proposals import Result
 from etcdpy.state.auth import AuthError
@@ -35,6 +29,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
+    from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedTxn
     from etcdpy.server.apply.alarms import Alarms
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
@@ -162,7 +157,7 @@ class Applier:
             raise damaged(self._store.backend.path, str(damage)) from damage
         except (ServerError, MvccError, LeaseError, AuthError) as error:
             return self._finish(kind, None, error)
-        return self.resume(rows_max) if response is None else self._finish(kind, response, None)
+        return self.resume(rows_max) if self.is_busy else self._finish(kind, response, None)
 
     @property
     def needs_flush(self) -> bool:
@@ -209,32 +204,36 @@ class Applier:
         if self._auth.is_enabled and kind.check is not None:
             kind.check(info, request)
 
-    def _put(self, request: pb.PutRequest | SimplePut) -> Response:
+    def _put(self, request: DecodedPut) -> Response:
         txn = self._store.begin()
         try:
-            if isinstance(request, SimplePut):
-                return fast_apply_put(txn, self._lessor, request)
-            return txns.apply_put(txn, self._lessor, request)
+            previous = apply_put(txn, self._lessor, request)
         finally:
             self._end(txn)
+        if previous is None:
+            return EMPTY_RESPONSE
+        response = pb.PutResponse()
+        response.prev_kv.MergeFromString(previous)
+        return response
 
-    def _delete_range(self, request: pb.DeleteRangeRequest | SimpleDelete) -> Response | None:
-        if not isinstance(request, SimpleDelete):
+    def _delete_range(self, request: DecodedDelete) -> Response | None:
+        # Only the general path can look up an empty key, which no correct member proposes.
+        if request.range_end or request.prev_kv or not request.key:
             self._begin_steps().delete_range(request, needs_response=self._needs_response)
             return None
         txn = self._store.begin()
         try:
-            return fast_apply_delete(txn, self._lessor, request)
+            return apply_delete_key(txn, self._lessor, request.key)
         finally:
             self._end(txn)
 
-    def _txn(self, request: pb.TxnRequest | SimpleTxn) -> Response | None:
-        if not isinstance(request, SimpleTxn):
+    def _txn(self, request: DecodedTxn) -> Response | None:
+        if not isinstance(request, ShortTxn):
             self._begin_steps().txn(request, needs_response=self._needs_response)
             return None
         txn = self._store.begin()
         try:
-            return fast_apply_txn(txn, self._lessor, request, self._needs_response)
+            return apply_short_txn(txn, self._lessor, request, self._needs_response)
         finally:
             self._end(txn)
 
@@ -284,31 +283,22 @@ class Applier:
                 response.alarms.append(removed)
         return response
 
-    def _cluster_version_set(self, request: Any) -> Message:
+    def _cluster_version_set(self, request: Any) -> None:
         self._membership.set_cluster_version(request.ver)
-        return pb.AlarmResponse()
 
-    def _downgrade_info_set(self, request: Any) -> Message:
+    def _downgrade_info_set(self, request: Any) -> None:
         self._membership.set_downgrade(request.ver if request.enabled else None)
-        return pb.AlarmResponse()
 
-    def _cluster_member_attr_set(self, request: Any) -> Message:
+    def _cluster_member_attr_set(self, request: Any) -> None:
         attributes = request.member_attributes
         urls = tuple(attributes.client_urls)
         self._membership.publish_attributes(request.member_ID, attributes.name, urls)
-        return pb.AlarmResponse()
 
     def _authenticate(self, request: InternalAuthenticateRequest) -> Message:
         return self._auth.authenticate(request.name, request.simple_token, self._index)
 
 
-def _has_put(request: pb.TxnRequest | SimpleTxn) -> bool:
+def _has_put(request: DecodedTxn) -> bool:
     """Whether any branch of a Txn, including nested Txns, contains a put."""
-    if isinstance(request, SimpleTxn):
-        return isinstance(request.success, SimplePut) or isinstance(request.failure, SimplePut)
-    return any(
-        operation.HasField("request_put")
-        for txn in txns.nested_txns(request)
-        for side in (txn.success, txn.failure)
-        for operation in side
-    )
+    operations = (one for txn in nested_txns(request) for one in txn.branch(True) + txn.branch(False))
+    return any(isinstance(operation, DecodedPut) for operation in operations)

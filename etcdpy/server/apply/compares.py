@@ -14,19 +14,23 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import Compare, RangeRequest
+from etcdpy.proto.wire.kv_requests import (
+    TARGET_CREATE,
+    TARGET_FIELDS,
+    TARGET_LEASE,
+    TARGET_MOD,
+    TARGET_VALUE,
+    TARGET_VERSION,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
-    from etcdpy.server.apply.ranges import RangeSource
+    from etcdpy.proto.wire.kv_requests import DecodedCompare
     from etcdpy.server.apply.steps import Steps
+    from etcdpy.state.mvcc import KeyMeta, RangeReader
 
-# Enum members are looked up once here, because a lookup costs as much as a comparison.
-TARGET_VERSION: Final[int] = Compare.VERSION
-TARGET_CREATE: Final[int] = Compare.CREATE
-TARGET_MOD: Final[int] = Compare.MOD
-TARGET_VALUE: Final[int] = Compare.VALUE
-TARGET_LEASE: Final[int] = Compare.LEASE
+# Looked up once, like the targets.
 _EQUAL: Final[int] = Compare.EQUAL
 _GREATER: Final[int] = Compare.GREATER
 _LESS: Final[int] = Compare.LESS
@@ -36,36 +40,32 @@ _OPEN_END: Final = b"\0"
 # Pages are smaller than a step's row limit, because every compare is checked against every page.
 _PAGE_KEYS: Final = 256
 
-_MISSING: Final = KeyValue()
+# Equal compares have equal fields, and are evaluated only once.
+_Fields = tuple[bytes, bytes, int, int, int, bytes]
 
 
-class KeyNumbers(Protocol):
-    """The numeric fields of a key that a compare can target."""
-
-    @property
-    def create_revision(self) -> int: ...
+class TxnReader(Protocol):
+    """The reads that a Txn needs: of the store, or of an open write transaction, which sees its writes."""
 
     @property
-    def mod_revision(self) -> int: ...
+    def revision(self) -> int:
+        """The store's revision, or the one it would have if the write transaction ended now."""
 
     @property
-    def version(self) -> int: ...
+    def compact_revision(self) -> int:
+        """The oldest revision that can be read, -1 if nothing was compacted."""
 
-    @property
-    def lease(self) -> int: ...
-
-
-class KeyReader(Protocol):
-    """Reads single keys for compares: a store or an open transaction."""
-
-    def current(self, key: bytes, /) -> KeyNumbers | None:
+    def current(self, key: bytes, /) -> KeyMeta | None:
         """Return the numeric fields of a key, or None if the key does not exist."""
 
     def get(self, key: bytes, /) -> bytes | None:
         """Return the serialized KeyValue of a key, or None if the key does not exist."""
 
+    def open_range(self, request: RangeRequest, /) -> RangeReader:
+        """Open a reader at the requested revision, or at the current state if the request has none."""
 
-def comparison_holds(result: int, order: int) -> bool:
+
+def _order_holds(result: int, order: int) -> bool:
     """Whether a compare holds. `order` is negative if the key's value is less than the operand."""
     if result == _EQUAL:
         return order == 0
@@ -76,41 +76,53 @@ def comparison_holds(result: int, order: int) -> bool:
     return order < 0 if result == _LESS else True
 
 
-def key_compare_holds(reader: KeyReader, compare: Compare) -> bool:
+def key_compare_holds(reader: TxnReader, compare: DecodedCompare) -> bool:
     """Whether a single-key compare holds."""
-    if compare.target != TARGET_VALUE:
-        return _number_compare_holds(compare, reader.current(compare.key))
-    kv = reader.get(compare.key)
+    if compare.target == TARGET_VALUE:
+        return value_holds(compare, reader.get(compare.key))
+    return number_holds(compare, reader.current(compare.key))
+
+
+def value_holds(compare: DecodedCompare, kv: bytes | None) -> bool:
+    """Whether a compare with the target VALUE holds for a serialized KeyValue."""
     if kv is None:
         return False  # A missing key has no value, so not even NOT_EQUAL holds.
-    value, operand = KeyValue.FromString(kv).value, compare.value
-    return comparison_holds(compare.result, (value > operand) - (value < operand))
+    value = KeyValue.FromString(kv).value
+    return _order_holds(compare.result, (value > compare.value) - (value < compare.value))
 
 
-def _number_compare_holds(compare: Compare, numbers: KeyNumbers | None) -> bool:
-    operand = _OPERANDS.get(compare.target, _zero)
-    # As in etcd, the operand is 0 if the compare sets a oneof field that does not match its target.
-    order = operand(_MISSING if numbers is None else numbers) - operand(compare)
-    return comparison_holds(compare.result, order)
+def number_holds(compare: DecodedCompare, meta: KeyMeta | None) -> bool:
+    """Whether a compare with any other target holds. As in etcd, a missing key or unknown target gives 0."""
+    target, number = compare.target, 0
+    if meta is not None:
+        if target == TARGET_MOD:
+            number = meta.mod_revision
+        elif target == TARGET_CREATE:
+            number = meta.create_revision
+        elif target == TARGET_VERSION:
+            number = meta.version
+        elif target == TARGET_LEASE:
+            number = meta.lease
+    return _order_holds(compare.result, number - compare.number)
 
 
 class RangeCompares:
-    """Evaluates all range compares of a Txn together and stores their results."""
+    """Evaluates the range compares among the given compares together, and stores their results."""
 
-    def __init__(self, compares: Iterable[Compare]) -> None:
-        self._compares = {compare.SerializeToString(): _RangeCompare(compare) for compare in compares}
-        self._failed: set[bytes] = set()
+    def __init__(self, compares: Iterable[DecodedCompare]) -> None:
+        self._compares = {_fields(one): _RangeCompare(one) for one in compares if one.range_end}
+        self._failed: set[_Fields] = set()
 
     @property
     def has_failed(self) -> bool:
         """Whether any compare has failed."""
         return bool(self._failed)
 
-    def holds(self, compare: Compare) -> bool:
+    def holds(self, compare: DecodedCompare) -> bool:
         """Whether a compare holds. Valid only after `steps` has finished."""
-        return compare.SerializeToString() not in self._failed
+        return _fields(compare) not in self._failed
 
-    def steps(self, source: RangeSource) -> Steps[None]:
+    def steps(self, source: TxnReader) -> Steps[None]:
         """Evaluate the compares on the source's current state, in steps of about a millisecond."""
         for with_values in (False, True):
             compares = {name: one for name, one in self._compares.items() if one.with_values == with_values}
@@ -142,41 +154,27 @@ class RangeCompares:
 class _RangeCompare:
     """The fields of a range compare. `has_keys` records whether any key was found in the range."""
 
-    def __init__(self, compare: Compare) -> None:
+    def __init__(self, compare: DecodedCompare) -> None:
         self.start = compare.key
         # The range is empty if its end is at or before its start.
         self.end = None if compare.range_end == _OPEN_END else max(compare.key, compare.range_end)
         self.target = compare.target
         self.result = compare.result
-        self.operand: Any = _OPERANDS.get(compare.target, _zero)(compare)
         self.with_values = compare.target == TARGET_VALUE
-        self.holds_if_empty = not self.with_values and _number_compare_holds(compare, None)
+        self.operand: Any = compare.value if self.with_values else compare.number
+        self.holds_if_empty = not self.with_values and number_holds(compare, None)
         self.has_keys = False
 
 
-def _zero(_: object) -> int:
-    """Return 0 as the value of an unknown compare target, as etcd does."""
-    return 0
-
-
-_NAMES: Final = {
-    TARGET_VERSION: "version",
-    TARGET_CREATE: "create_revision",
-    TARGET_MOD: "mod_revision",
-    TARGET_LEASE: "lease",
-    TARGET_VALUE: "value",
-}
-# Getters by compare target. They work on both a Compare and a KeyValue, whose field names match.
-_OPERANDS: Final[dict[int, Callable[[Any], Any]]] = {
-    target: attrgetter(name) for target, name in _NAMES.items()
-}
+def _fields(compare: DecodedCompare) -> _Fields:
+    return compare.key, compare.range_end, compare.target, compare.result, compare.number, compare.value
 
 
 def _joined_ranges(
-    compares: dict[bytes, _RangeCompare],
-) -> list[tuple[bytes, bytes | None, dict[bytes, _RangeCompare]]]:
+    compares: dict[_Fields, _RangeCompare],
+) -> list[tuple[bytes, bytes | None, dict[_Fields, _RangeCompare]]]:
     """Merge overlapping ranges so that no key is read twice. Return (start, end, compares) tuples."""
-    joined: list[tuple[bytes, bytes | None, dict[bytes, _RangeCompare]]] = []
+    joined: list[tuple[bytes, bytes | None, dict[_Fields, _RangeCompare]]] = []
     for name, one in sorted(compares.items(), key=lambda item: item[1].start):
         if joined and (joined[-1][1] is None or one.start < joined[-1][1]):
             start, end, members = joined[-1]
@@ -224,7 +222,9 @@ class _Page:
         if summary is None:
             column = self._columns.get(target)
             if column is None:
-                column = self._columns[target] = list(map(_OPERANDS.get(target, _zero), self._found))
+                field = TARGET_FIELDS.get(target)
+                column = list(map(attrgetter(field), self._found)) if field else [0] * len(self._found)
+                self._columns[target] = column
             values = frozenset(column[first:last])
             summary = self._summaries[target, first, last] = min(values), max(values), values
         return summary

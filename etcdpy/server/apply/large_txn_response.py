@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from etcdpy.proto.rpc_pb2 import ResponseOp, TxnResponse
-from etcdpy.server.apply.ranges import Reader
+from etcdpy.state.mvcc import RangeReader
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,7 @@ class OpenRange:
     """
 
     revision: int
-    reader: Reader
+    reader: RangeReader
     kvs: list[bytes]
 
 

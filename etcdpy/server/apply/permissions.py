@@ -10,15 +10,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut, SimpleTxn
-from etcdpy.server.apply.txn import nested_txns
+from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn
 from etcdpy.state.auth import AuthError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.proto import rpc_pb2 as pb
-    from etcdpy.server.apply.fast_requests import SimpleOperation
     from etcdpy.state.auth import AuthInfo, AuthStore
     from etcdpy.state.lease import Lessor
     from etcdpy.state.mvcc import Store
@@ -38,38 +36,30 @@ class PermissionChecks:
         self._lessor = lessor
         self._store = store
 
-    def check_txn(self, info: AuthInfo, request: pb.TxnRequest | SimpleTxn) -> None:
+    def check_txn(self, info: AuthInfo, request: DecodedTxn) -> None:
         """Check both branches and all nested Txns.
 
         The branch that is not taken is checked too, because the response reveals the result of the compares.
         """
-        if isinstance(request, SimpleTxn):
-            readable = None
-            for simple in request.compares:
-                self._auth.check_read(info, simple.key)
-                readable = simple.key
-            for operation in (request.success, request.failure):
-                # Most Txns read the key that they compare, and that key has just been checked.
-                if operation is not None and operation != readable:
-                    self._check_simple(info, operation)
-            return
         checked_leases: set[int] = set()
-        for txn in nested_txns(request):
-            for compare in txn.compare:
+        txns = [request]
+        for txn in txns:  # The list grows during the loop.
+            readable = None
+            for compare in txn.compares():
                 self._auth.check_read(info, compare.key, compare.range_end)
-            self._check_operations(info, txn.success, checked_leases)
-            self._check_operations(info, txn.failure, checked_leases)
-
-    def _check_simple(self, info: AuthInfo, operation: SimpleOperation) -> None:
-        """Check a fast-path operation: a write, or the key to read."""
-        if isinstance(operation, SimplePut):
-            self._auth.check_write(info, operation.key)
-            if operation.lease:
-                self.check_lease(info, operation.lease)
-        elif isinstance(operation, SimpleDelete):
-            self._auth.check_write(info, operation.key)
-        else:
-            self._auth.check_read(info, operation)
+                readable = None if compare.range_end else compare.key
+            for operation in txn.branch(True) + txn.branch(False):
+                if isinstance(operation, DecodedPut):
+                    self.check_put(info, operation, checked_leases)
+                elif isinstance(operation, DecodedDelete):
+                    self.check_delete(info, operation)
+                elif isinstance(operation, DecodedTxn):
+                    txns.append(operation)
+                # Most Txns read the key that they compare, and that key has just been checked.
+                elif isinstance(operation, DecodedRange) and (
+                    operation.range_end or operation.key != readable
+                ):
+                    self._auth.check_read(info, operation.key, operation.range_end)
 
     def check_lease(self, info: AuthInfo, lease_id: int) -> None:
         """Check that the user may write all keys attached to a lease, since revoking it deletes them."""
@@ -113,45 +103,22 @@ class PermissionChecks:
         """Check that the user has the root role."""
         self._auth.check_admin(info)
 
-    def check_put(self, info: AuthInfo, request: pb.PutRequest | SimplePut) -> None:
+    def check_put(self, info: AuthInfo, request: DecodedPut, checked_leases: set[int] | None = None) -> None:
         """Check permissions for the key, the lease, and the previous value if it is requested."""
-        if isinstance(request, SimplePut):
-            self._check_simple(info, request)
-        else:
-            self._check_put(info, request, set())
-
-    def _check_put(self, info: AuthInfo, request: pb.PutRequest, checked_leases: set[int]) -> None:
         self._auth.check_write(info, request.key)
-        if request.lease and request.lease not in checked_leases:
-            checked_leases.add(request.lease)
+        if request.lease and (checked_leases is None or request.lease not in checked_leases):
             # A user who attaches a key to a lease must be allowed to revoke the lease.
             self.check_lease(info, request.lease)
+            if checked_leases is not None:
+                checked_leases.add(request.lease)
         if request.prev_kv:
             self._auth.check_read(info, request.key)
 
-    def check_delete(self, info: AuthInfo, request: pb.DeleteRangeRequest | SimpleDelete) -> None:
+    def check_delete(self, info: AuthInfo, request: DecodedDelete) -> None:
         """Check permissions for the range, and for the previous values if they are requested."""
-        if isinstance(request, SimpleDelete):
-            self._check_simple(info, request)
-            return
         self._auth.check_write(info, request.key, request.range_end)
         if request.prev_kv:
             self._auth.check_read(info, request.key, request.range_end)
-
-    def _check_operations(
-        self, info: AuthInfo, operations: Iterable[pb.RequestOp], checked_leases: set[int]
-    ) -> None:
-        for operation in operations:
-            match operation.WhichOneof("request"):
-                case "request_range":
-                    wanted = operation.request_range
-                    self._auth.check_read(info, wanted.key, wanted.range_end)
-                case "request_put":
-                    self._check_put(info, operation.request_put, checked_leases)
-                case "request_delete_range":
-                    self.check_delete(info, operation.request_delete_range)
-                case _:
-                    pass  # `check_txn` handles nested Txns; empty operations were rejected earlier.
 
     def check_revoke(self, info: AuthInfo, request: pb.LeaseRevokeRequest) -> None:
         """Check that the user may delete the keys attached to the lease."""

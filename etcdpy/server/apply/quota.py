@@ -6,16 +6,16 @@ because a NOSPACE alarm from one member stops writes in the whole cluster.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
+from etcdpy.proto.wire.kv_requests import DecodedPut, DecodedTxn
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.proto import rpc_pb2 as pb
 
-    SizedRequest = pb.PutRequest | pb.TxnRequest | pb.LeaseGrantRequest | SimplePut | SimpleTxn
+    SizedRequest = DecodedPut | DecodedTxn | pb.LeaseGrantRequest
 
 KEY_OVERHEAD_BYTES: Final = 256
 LEASE_OVERHEAD_BYTES: Final = 64
@@ -56,37 +56,25 @@ class Quota:
 
 def estimate_size(request: SizedRequest) -> int:
     """Return the bytes that a request may add to the backend."""
-    if isinstance(request, SimplePut):
+    if isinstance(request, DecodedPut):
         return KEY_OVERHEAD_BYTES + len(request.key) + len(request.value)
-    if isinstance(request, SimpleTxn):
-        sides = (request.success, request.failure)
-        return max(estimate_size(side) if isinstance(side, SimplePut) else 0 for side in sides)
-    name = request.DESCRIPTOR.name  # `isinstance` would not match a `LenientMessage`
-    if name == "PutRequest":
-        return _put_size(cast("pb.PutRequest", request))
-    if name == "TxnRequest":
-        return _txn_size(cast("pb.TxnRequest", request))
-    return LEASE_OVERHEAD_BYTES
+    return _txn_size(request) if isinstance(request, DecodedTxn) else LEASE_OVERHEAD_BYTES
 
 
-def _put_size(request: pb.PutRequest) -> int:
-    return KEY_OVERHEAD_BYTES + len(request.key) + len(request.value)
-
-
-def _txn_size(request: pb.TxnRequest) -> int:
+def _txn_size(request: DecodedTxn) -> int:
     """Return the size of the larger branch, including nested Txns. Iterative, as nesting may be deep."""
     # Each Txn has two slots in `sizes`, one per branch. `owners` holds the slot of its enclosing branch.
     txns, owners = [request], [0]
     sizes: list[int] = []
     while len(sizes) < 2 * len(txns):
         txn = txns[len(sizes) // 2]
-        for operations in (txn.success, txn.failure):
+        for operations in (txn.branch(True), txn.branch(False)):
             size = 0
             for operation in operations:
-                if operation.HasField("request_put"):
-                    size += _put_size(operation.request_put)
-                elif operation.HasField("request_txn"):
-                    txns.append(operation.request_txn)
+                if isinstance(operation, DecodedPut):
+                    size += estimate_size(operation)
+                elif isinstance(operation, DecodedTxn):
+                    txns.append(operation)
                     owners.append(len(sizes))
             sizes.append(size)
     for number in range(len(txns) - 1, 0, -1):

@@ -19,7 +19,7 @@ class RequestKind:
     """A kind of request.
 
     Attributes:
-        apply: changes the state and returns the response, or prepares a `SteppedWrite` and returns None.
+        apply: changes the state and returns the response, if the kind has one, or prepares a `SteppedWrite`.
         check: raises AuthError if the user may not make this request. None if every user may, or if the
             client port has already checked it.
         writes: whether the CORRUPT alarm blocks the request.

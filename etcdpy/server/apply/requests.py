@@ -17,10 +17,11 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.proto.names import decode_name, encode_name
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
-from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, field_bounds
+from etcdpy.proto.wire.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
+from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete, convert_put
+from etcdpy.proto.wire.lenient_decoder import decode_lenient
+from etcdpy.proto.wire.protobuf import LENGTH_DELIMITED, decode_varint, encode_varint, field_bounds
 from etcdpy.server.apply import old_requests
-from etcdpy.server.apply.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
-from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.state.auth import NO_USER, AuthInfo
 
 if TYPE_CHECKING:
@@ -36,11 +37,10 @@ REQUEST_TYPES: Final[dict[str, type[Message]]] = {
     kind: type(getattr(InternalRaftRequest(), kind)) for kind in _FIELDS
 }
 _HEADER_FIELD: Final = 100
-_LENGTH_DELIMITED: Final = 2
-_HEADER_TAG: Final = _HEADER_FIELD << 3 | _LENGTH_DELIMITED
+_HEADER_TAG: Final = _HEADER_FIELD << 3 | LENGTH_DELIMITED
 _ENCODED_HEADER_TAG: Final = encode_varint(_HEADER_TAG)
 _KINDS_BY_TAG: Final[dict[int, str]] = {
-    number << 3 | _LENGTH_DELIMITED: kind for kind, number in _FIELDS.items()
+    number << 3 | LENGTH_DELIMITED: kind for kind, number in _FIELDS.items()
 }
 _ENCODED_TAGS: Final[dict[str, bytes]] = {kind: encode_varint(tag) for tag, kind in _KINDS_BY_TAG.items()}
 _BEFORE_HEADER: Final = frozenset(kind for kind, number in _FIELDS.items() if number < _HEADER_FIELD)
@@ -85,7 +85,7 @@ def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
     try:
         return kind, decode_body(kind, body), info
     except DecodeError:
-        return kind, decode_lenient(REQUEST_TYPES[kind], body), info
+        return kind, convert_request(kind, decode_lenient(REQUEST_TYPES[kind], body)), info
 
 
 def decode_body(kind: str, data: bytes) -> Any:
@@ -94,14 +94,23 @@ def decode_body(kind: str, data: bytes) -> Any:
     Raises:
         DecodeError: protobuf rejects the bytes.
     """
-    simple: object = None
+    request: object = None
     if kind == "put":
-        simple = fast_decode_put(data)
+        request = fast_decode_put(data)
     elif kind == "txn":
-        simple = fast_decode_txn(data)
+        request = fast_decode_txn(data)
     elif kind == "delete_range":
-        simple = fast_decode_delete(data)
-    return REQUEST_TYPES[kind].FromString(data) if simple is None else simple
+        request = fast_decode_delete(data)
+    return convert_request(kind, REQUEST_TYPES[kind].FromString(data)) if request is None else request
+
+
+def convert_request(kind: str, message: Any) -> Any:
+    """Return the request that the applier takes: a type of `kv_requests` for a write, else the message."""
+    if kind == "put":
+        return convert_put(message)
+    if kind == "delete_range":
+        return convert_delete(message)
+    return MessageTxn(message) if kind == "txn" else message
 
 
 def kind_of(data: bytes) -> str:
@@ -185,6 +194,6 @@ def _decode_unusual(data: bytes) -> tuple[str, Any, AuthInfo] | None:
         internal = decode_lenient(InternalRaftRequest, data)
     for kind in _FIELDS:
         if internal.HasField(kind):
-            header = internal.header
-            return kind, getattr(internal, kind), AuthInfo(header.username, header.auth_revision)
+            header, request = internal.header, convert_request(kind, getattr(internal, kind))
+            return kind, request, AuthInfo(header.username, header.auth_revision)
     raise DecodeError("the request kind is unknown to this release")

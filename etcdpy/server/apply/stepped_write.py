@@ -20,7 +20,9 @@ hashes and snapshots see the previous revision, so after a crash the entry is ap
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, cast
+from collections.abc import Generator
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
@@ -32,18 +34,27 @@ from etcdpy.storage.backend.errors import damaged
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from etcdpy.server.apply.steps import Steps
+    from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedTxn
     from etcdpy.server.proposals import Response
     from etcdpy.state.lease import Lessor
     from etcdpy.state.mvcc import Store, WriteTxn
     from etcdpy.state.mvcc.watch import WatchHub
 
-# Yielded instead of a row count to signal that the backend must be flushed before the next step.
-_FLUSH: Final = -1
 # Row limit per step of a staged write. It is low because writing a row takes several times as long as reading
 # one. Also, a forwarded lease renewal waits for one step in every event loop iteration that it needs, on two
 # members that are both applying the entry.
 STAGED_ROWS_MAX: Final = 256
+
+
+class Signal(Enum):
+    """What a write can yield instead of a row count."""
+
+    FLUSH = auto()  # pause until the caller has flushed the backend
+
+
+T = TypeVar("T")
+# `Steps` that may also yield signals.
+_WriteSteps = Generator[int | Signal, None, T]
 
 
 class SteppedWrite:
@@ -59,17 +70,17 @@ class SteppedWrite:
         self._hub = hub
         self._lessor = lessor
         self._txn: WriteTxn = store.begin()
-        self._steps: Steps[Response] | None = None
+        self._steps: _WriteSteps[Response] | None = None
         self._may_pause = True
         self._is_staged = False
         self.needs_flush = False
         self.rows = 0
 
-    def delete_range(self, request: pb.DeleteRangeRequest, *, needs_response: bool) -> None:
+    def delete_range(self, request: DecodedDelete, *, needs_response: bool) -> None:
         """Prepare a DeleteRange."""
         self._steps = self._delete_range(request, needs_response)
 
-    def txn(self, request: pb.TxnRequest, *, needs_response: bool) -> None:
+    def txn(self, request: DecodedTxn, *, needs_response: bool) -> None:
         """Prepare a Txn."""
         self._steps = self._run_txn(request, needs_response)
 
@@ -92,11 +103,11 @@ class SteppedWrite:
             rows_max = min(rows_max, STAGED_ROWS_MAX)
         try:
             while not (self.needs_flush or (self._may_pause and self.rows >= rows_max)):
-                rows = next(steps)
-                if rows == _FLUSH:
-                    self.needs_flush = True
+                step = next(steps)
+                if isinstance(step, int):
+                    self.rows += step
                 else:
-                    self.rows += rows
+                    self.needs_flush = step is Signal.FLUSH
         except StopIteration as end:
             self._publish()
             return cast("Response", end.value)
@@ -123,19 +134,19 @@ class SteppedWrite:
         elif events:
             self._hub.collect(store.revision, events)
 
-    def _delete_range(self, request: pb.DeleteRangeRequest, needs_response: bool) -> Steps[Response]:
+    def _delete_range(self, request: DecodedDelete, needs_response: bool) -> _WriteSteps[Response]:
         yield from self._begin_writing(1, [request])
         response = pb.DeleteRangeResponse()
         yield from txns.delete_steps(self._txn, self._lessor, request, response, needs_response)
         return response
 
-    def _run_txn(self, request: pb.TxnRequest, needs_response: bool) -> Steps[Response]:
+    def _run_txn(self, request: DecodedTxn, needs_response: bool) -> _WriteSteps[Response]:
         plan = yield from txns.plan_steps(self._txn, self._lessor, request)
         self._txn.finish_checks()
         yield from self._begin_writing(plan.operations, plan.deletes)
         return (yield from txns.write_steps(self._txn, self._lessor, plan, needs_response))
 
-    def _revoke(self, lease_id: int) -> Steps[Response]:
+    def _revoke(self, lease_id: int) -> _WriteSteps[Response]:
         lessor = self._lessor
         yield from self._begin_writing(lessor.count_keys(lease_id), [])
         # Sorting many keys would block for too long, so a staged revoke reads them in order from the store,
@@ -151,7 +162,7 @@ class SteppedWrite:
         assert not left, f"{len(left)} keys of the lease {lease_id:x} are not attached in the store"
         return pb.LeaseRevokeResponse()
 
-    def _begin_writing(self, rows: int, deletes: list[pb.DeleteRangeRequest]) -> Steps[None]:
+    def _begin_writing(self, rows: int, deletes: list[DecodedDelete]) -> _WriteSteps[None]:
         """Start staging if `rows` plus the rows in the deleted ranges are too many for one step."""
         store = self._store
         for delete in deletes:
@@ -162,6 +173,6 @@ class SteppedWrite:
         if rows <= store.rows_max:
             self._may_pause = False
             return
-        yield _FLUSH
+        yield Signal.FLUSH
         store.begin_staging()
         self._is_staged = True

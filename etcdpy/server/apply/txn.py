@@ -19,80 +19,55 @@ recursive, because Go members may accept Txns that are nested thousands of level
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.rpc_pb2 import (
-    DeleteRangeRequest,
-    DeleteRangeResponse,
-    PutRequest,
-    PutResponse,
-    RangeRequest,
-    RequestOp,
-    ResponseOp,
-    TxnRequest,
-    TxnResponse,
-)
-from etcdpy.server.apply.compares import KeyReader, RangeCompares, key_compare_holds
+from etcdpy.proto.rpc_pb2 import TxnResponse
+from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn, nested_txns
+from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
-from etcdpy.server.apply.ranges import RangeSource
 from etcdpy.server.apply.steps import Steps, run_to_end
 from etcdpy.server.errors import KeyNotFound
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.mvcc import Compacted, FutureRevision
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
+    from etcdpy.proto.rpc_pb2 import DeleteRangeResponse, PutResponse, RangeRequest, ResponseOp
+    from etcdpy.proto.wire.kv_requests import Operation
+    from etcdpy.server.apply.compares import TxnReader
     from etcdpy.state.lease import Lessor
+    from etcdpy.state.mvcc import WriteTxn
 
 
 # Maximum total bytes that the ranges of a Txn read while it is applied.
 RESPONSE_BYTES_MAX: Final = 1 << 20
 
 
-class TxnReader(RangeSource, KeyReader, Protocol):
-    """The read operations that a Txn needs. Implemented by the store and by an open write transaction."""
-
-    @property
-    def revision(self) -> int:
-        """The store's revision, or the one it would have if the write transaction ended now."""
-
-    @property
-    def compact_revision(self) -> int:
-        """The oldest revision that can be read, -1 if nothing was compacted."""
-
-
-class Writer(TxnReader, Protocol):
-    """An open write transaction of the store."""
-
-    def finish_checks(self) -> None:
-        """Count the reads made so far (compares and validation) as a separate transaction."""
-
-    def put(self, key: bytes, value: bytes, lease: int = 0, /) -> None:
-        """Write a key."""
-
-    def deleting(self, key: bytes, range_end: bytes, with_values: bool, /) -> Iterator[tuple[bytes, bytes]]:
-        """Delete the keys of a range one by one; see `WriteTxn.deleting`."""
-
-
-# Shared response for all puts without `prev_kv`. Do not modify it.
-_PUT_RESPONSE: Final = PutResponse()
-
-
-def apply_put(writer: Writer, lessor: Lessor, request: PutRequest) -> PutResponse:
-    """Execute a Put.
+def apply_put(writer: WriteTxn, lessor: Lessor, put: DecodedPut) -> bytes | None:
+    """Write a key and attach it to its lease. Return the previous KeyValue if it exists and is requested.
 
     Raises:
         LeaseNotFound, KeyNotFound: the Put is rejected. Nothing has been written.
     """
-    _check_lease(lessor, request.lease)
-    previous = _put(writer, lessor, request)
-    if previous is None or not request.prev_kv:
-        return _PUT_RESPONSE
-    response = PutResponse()
-    response.prev_kv.MergeFromString(previous)
-    return response
+    value, lease = put.value, put.lease
+    if lease:
+        _check_lease(lessor, lease)
+    keeps_field = put.ignore_value or put.ignore_lease
+    previous = writer.get(put.key) if keeps_field or put.prev_kv else None
+    if keeps_field:
+        if previous is None:
+            raise KeyNotFound
+        kv = KeyValue.FromString(previous)
+        value = kv.value if put.ignore_value else value
+        if put.ignore_lease:
+            lease = kv.lease
+            _check_lease(lessor, lease)
+    writer.put(put.key, value, lease)
+    if lease or lessor.lease_by_key:
+        lessor.move_key(put.key, lease)
+    return previous if put.prev_kv else None
 
 
 class TxnPlan:
@@ -104,14 +79,14 @@ class TxnPlan:
         deletes: the delete operations on the selected branches.
     """
 
-    def __init__(self, request: TxnRequest, outcomes: Sequence[bool]) -> None:
+    def __init__(self, request: DecodedTxn, outcomes: Sequence[bool]) -> None:
         self.request = request
         self.outcomes = outcomes
         self.operations = 0
-        self.deletes: list[DeleteRangeRequest] = []
+        self.deletes: list[DecodedDelete] = []
 
 
-def plan_steps(reader: TxnReader, lessor: Lessor | None, request: TxnRequest) -> Steps[TxnPlan]:
+def plan_steps(reader: TxnReader, lessor: Lessor | None, request: DecodedTxn) -> Steps[TxnPlan]:
     """Evaluate the compares of a Txn and validate the selected branches. Nothing is written.
 
     Raises:
@@ -124,16 +99,16 @@ def plan_steps(reader: TxnReader, lessor: Lessor | None, request: TxnRequest) ->
 
 
 def write_steps(
-    writer: Writer, lessor: Lessor, plan: TxnPlan, needs_response: bool
+    writer: WriteTxn, lessor: Lessor, plan: TxnPlan, needs_response: bool
 ) -> Steps[TxnResponse | LargeTxnResponse]:
     """Execute a planned Txn. Its ranges are read only if `needs_response`."""
     return _Execution(writer, writer, lessor, needs_response=needs_response).steps(plan)
 
 
 def delete_steps(
-    writer: Writer,
+    writer: WriteTxn,
     lessor: Lessor,
-    request: DeleteRangeRequest,
+    request: DecodedDelete,
     response: DeleteRangeResponse,
     needs_response: bool,
 ) -> Steps[None]:
@@ -150,13 +125,13 @@ def delete_steps(
     response.deleted = deleted
 
 
-def read_txn(reader: TxnReader, request: TxnRequest) -> TxnResponse | LargeTxnResponse:
+def read_txn(reader: TxnReader, request: DecodedTxn) -> TxnResponse | LargeTxnResponse:
     """Execute a read-only Txn."""
     return read_branches(reader, request, run_to_end(_evaluate_compares(reader, request)))
 
 
 def read_branches(
-    reader: TxnReader, request: TxnRequest, outcomes: Sequence[bool]
+    reader: TxnReader, request: DecodedTxn, outcomes: Sequence[bool]
 ) -> TxnResponse | LargeTxnResponse:
     """Execute a read-only Txn whose compares have already been evaluated."""
     plan = TxnPlan(request, outcomes)
@@ -164,23 +139,10 @@ def read_branches(
     return run_to_end(_Execution(reader, None, None).steps(plan))
 
 
-def nested_txns(request: TxnRequest) -> list[TxnRequest]:
-    """Return the Txn and all Txns nested in either branch. Parents come before their children."""
-    found = [request]
-    for txn in found:  # The list grows during the loop.
-        for side in (txn.success, txn.failure):
-            found += [operation.request_txn for operation in side if operation.HasField("request_txn")]
-    return found
-
-
-def _branch(request: TxnRequest, succeeded: bool) -> Sequence[RequestOp]:
-    return request.success if succeeded else request.failure
-
-
 # First pass: compares.
 
 
-def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> Steps[list[bool]]:
+def _evaluate_compares(reader: TxnReader, request: DecodedTxn) -> Steps[list[bool]]:
     """Evaluate the compares and return the results for `TxnPlan.outcomes`."""
     outcomes: list[bool] = []
     ranges: RangeCompares | None = None
@@ -188,13 +150,13 @@ def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> Steps[list[boo
     while waiting:
         txn = waiting.pop()
         succeeded = True
-        for compare in txn.compare:
+        for compare in txn.compares():
             if not compare.range_end:
                 succeeded = key_compare_holds(reader, compare)
             else:
                 if ranges is None:
                     ranges = RangeCompares(
-                        [one for other in nested_txns(request) for one in other.compare if one.range_end]
+                        [one for other in nested_txns(request) for one in other.compares()]
                     )
                     yield from ranges.steps(reader)
                 succeeded = ranges.holds(compare)
@@ -202,9 +164,10 @@ def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> Steps[list[boo
             if not succeeded:
                 break
         outcomes.append(succeeded)
-        nested = [one.request_txn for one in _branch(txn, succeeded) if one.HasField("request_txn")]
-        nested.reverse()
-        waiting += nested
+        operations = txn.branch(succeeded)
+        waiting += [one for one in reversed(operations) if isinstance(one, DecodedTxn)]
+        if txn is not request:
+            yield len(operations)  # Nested branches may hold 100,000 operations, which `branch` converts.
     return outcomes
 
 
@@ -226,35 +189,31 @@ class _Validation:
     def steps(self) -> Steps[None]:
         """Validate each operation and fill in the plan. Raises the first error found."""
         remaining = iter(self._plan.outcomes)
-        levels = [iter(_branch(self._plan.request, next(remaining)))]
+        levels = [iter(self._plan.request.branch(next(remaining)))]
         while levels:
-            operation = next(levels[-1], None)
-            if operation is None:
-                levels.pop()
-                continue
-            kind = operation.WhichOneof("request")
-            if kind == "request_txn":
-                levels.append(iter(_branch(operation.request_txn, next(remaining))))
+            for operation in levels[-1]:
+                self._check_operation(operation)
+                self._plan.operations += 1
+                yield 1
+                if isinstance(operation, DecodedTxn):
+                    levels.append(iter(operation.branch(next(remaining))))
+                    break
             else:
-                self._check_operation(kind, operation)
-            self._plan.operations += 1
-            yield 1
+                levels.pop()
 
-    def _check_operation(self, kind: str | None, operation: RequestOp) -> None:
-        match kind:
-            case "request_put":
-                self._check_put(operation.request_put)
-            case "request_range":
-                if operation.request_range.revision:
-                    self._check_revision(operation.request_range.revision)
-            case "request_delete_range":
-                self._plan.deletes.append(operation.request_delete_range)
-                if operation.request_delete_range.range_end == b"\0":
-                    self._deleted_from.append(operation.request_delete_range.key)
-            case _:
-                raise AssertionError("an empty operation passed check_txn")
+    def _check_operation(self, operation: Operation) -> None:
+        assert operation is not None, "an empty operation passed check_txn"
+        if isinstance(operation, DecodedPut):
+            self._check_put(operation)
+        elif isinstance(operation, DecodedRange):
+            if operation.message.revision:
+                self._check_revision(operation.message.revision)
+        elif isinstance(operation, DecodedDelete):
+            self._plan.deletes.append(operation)
+            if operation.range_end == b"\0":
+                self._deleted_from.append(operation.key)
 
-    def _check_put(self, request: PutRequest) -> None:
+    def _check_put(self, request: DecodedPut) -> None:
         assert self._lessor is not None, "a put in a read-only Txn"
         _check_lease(self._lessor, request.lease)
         if request.ignore_value or request.ignore_lease:
@@ -283,7 +242,12 @@ class _Execution:
     """Executes the operations of the selected branches. A read-only Txn has neither writer nor lessor."""
 
     def __init__(
-        self, reader: TxnReader, writer: Writer | None, lessor: Lessor | None, *, needs_response: bool = True
+        self,
+        reader: TxnReader,
+        writer: WriteTxn | None,
+        lessor: Lessor | None,
+        *,
+        needs_response: bool = True,
     ) -> None:
         self._reader = reader
         self._writer = writer
@@ -298,7 +262,7 @@ class _Execution:
         request, remaining = plan.request, iter(plan.outcomes)
         outermost = response = TxnResponse()
         response.succeeded = next(remaining)
-        levels = [(iter(_branch(request, response.succeeded)), response)]
+        levels = [(iter(request.branch(response.succeeded)), response)]
         while levels:
             operations, response = levels[-1]
             operation = next(operations, None)
@@ -306,34 +270,31 @@ class _Execution:
                 levels.pop()
                 continue
             operation_response = response.responses.add()
-            kind = operation.WhichOneof("request")
-            if kind == "request_txn":
+            if isinstance(operation, DecodedTxn):
                 nested = operation_response.response_txn
                 nested.header.SetInParent()
                 nested.succeeded = next(remaining)
-                levels.append((iter(_branch(operation.request_txn, nested.succeeded)), nested))
-            elif kind == "request_range":
+                levels.append((iter(operation.branch(nested.succeeded)), nested))
+            elif isinstance(operation, DecodedRange):
                 if self._needs_response:
-                    yield self._range(operation.request_range, operation_response)
-            elif kind == "request_put":
-                self._put(operation.request_put, operation_response.response_put)
+                    yield self._range(operation.message, operation_response)
+            elif isinstance(operation, DecodedPut):
+                self._put(operation, operation_response.response_put)
             else:
-                yield from self._delete(
-                    operation.request_delete_range, operation_response.response_delete_range
-                )
+                yield from self._delete(operation, operation_response.response_delete_range)
             yield 1
         return LargeTxnResponse(outermost, self._open_ranges) if self._open_ranges else outermost
 
-    def _put(self, request: PutRequest, response: PutResponse) -> None:
+    def _put(self, request: DecodedPut, response: PutResponse) -> None:
         writer, lessor = self._writer, self._lessor
         assert writer is not None, "a put in a read-only Txn"
         assert lessor is not None, "a put in a read-only Txn"
-        previous = _put(writer, lessor, request)
+        previous = apply_put(writer, lessor, request)
         response.header.revision = writer.revision
-        if previous is not None and request.prev_kv:
+        if previous is not None:
             response.prev_kv.MergeFromString(previous)
 
-    def _delete(self, request: DeleteRangeRequest, response: DeleteRangeResponse) -> Steps[None]:
+    def _delete(self, request: DecodedDelete, response: DeleteRangeResponse) -> Steps[None]:
         writer, lessor = self._writer, self._lessor
         assert writer is not None, "a delete in a read-only Txn"
         assert lessor is not None, "a delete in a read-only Txn"
@@ -368,26 +329,3 @@ def _check_lease(lessor: Lessor, lease: int) -> None:
     """
     if lease and lessor.lookup(lease) is None:
         raise LeaseNotFound(lease)
-
-
-def _put(writer: Writer, lessor: Lessor, request: PutRequest) -> bytes | None:
-    """Write a key and attach it to its lease. Return the previous KeyValue if the request needs it."""
-    key = request.key
-    value = request.value
-    lease = request.lease
-    previous = None
-    keeps_field = request.ignore_value or request.ignore_lease
-    if keeps_field or request.prev_kv:
-        previous = writer.get(key)
-    if keeps_field:
-        if previous is None:
-            raise KeyNotFound
-        kv = KeyValue.FromString(previous)
-        value = kv.value if request.ignore_value else value
-        if request.ignore_lease:
-            lease = kv.lease
-            _check_lease(lessor, lease)
-    writer.put(key, value, lease)
-    if len(lessor):
-        lessor.move_key(key, lease)
-    return previous

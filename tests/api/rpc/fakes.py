@@ -17,17 +17,10 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.server.apply.fast_requests import (
-    SimpleDelete,
-    SimplePut,
-    SimpleTxn,
-    fast_apply_delete,
-    fast_apply_put,
-    fast_apply_txn,
-)
+from etcdpy.proto.wire.kv_requests import ShortTxn
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.requests import decode_body
-from etcdpy.server.apply.txn import apply_put
+from etcdpy.server.apply.short_writes import apply_short_txn
 from etcdpy.server.counters import MemberMetrics
 from etcdpy.server.errors import NotSupported, ServerError
 from etcdpy.server.proposals import Done, RequestIds, Result
@@ -37,7 +30,7 @@ from etcdpy.state.lease import LeaseError, LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Compacted, Event, FutureRevision, MvccError, Store
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage.backend import Backend
-from tests.support.applying import apply_delete_range, apply_txn
+from tests.support.applying import apply_delete_range, apply_txn, execute_put
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -337,9 +330,9 @@ class FakeMember:
 
     def _execute(self, kind: str, message: Any) -> Any:
         store, lessor = self.state.store, self.state.lessor
-        writes: dict[str, Any] = {"put": apply_put, "delete_range": apply_delete_range, "txn": apply_txn}
-        if isinstance(message, SimplePut | SimpleDelete | SimpleTxn):
-            writes = {"put": fast_apply_put, "delete_range": fast_apply_delete, "txn": fast_apply_txn}
+        writes: dict[str, Any] = {"put": execute_put, "delete_range": apply_delete_range, "txn": apply_txn}
+        if isinstance(message, ShortTxn):
+            writes["txn"] = apply_short_txn
         if kind in writes:
             txn = store.begin()
             try:

@@ -13,8 +13,8 @@ from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
+from etcdpy.proto.wire.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.proto.wire.protobuf import encode_field
-from etcdpy.server.apply.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
 from etcdpy.server.apply.requests import encode_request, kind_of

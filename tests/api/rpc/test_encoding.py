@@ -5,13 +5,6 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.api.rpc.grpc.response_encoding import (
-    HeaderEncoder,
-    encode_range,
-    encode_stream_chunk,
-    range_tail,
-    single_key,
-)
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
     LeaseLeasesResponse,
@@ -19,6 +12,13 @@ from etcdpy.proto.rpc_pb2 import (
     RangeResponse,
     RangeStreamResponse,
     ResponseHeader,
+)
+from etcdpy.proto.wire.fast_requests import single_key
+from etcdpy.proto.wire.responses import (
+    HeaderEncoder,
+    encode_range,
+    encode_stream_chunk,
+    range_tail,
 )
 from tests.support.groups import examples
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
 from etcdpy.server.apply.compares import RangeCompares
 from etcdpy.server.apply.request_checks import check_txn
 from etcdpy.server.apply.txn import read_txn
@@ -186,12 +187,12 @@ def test_range_compare_holds_if_it_holds_for_each_key(
         for number in range(60):
             execute(store, pb.TxnRequest(success=[put(b"k%02d" % (number * 7 % 25), b"%d" % (number % 7))]))
     requested = [compare for compare in requested if compare.range_end]
-    range_compares = RangeCompares(requested)
+    range_compares = RangeCompares(map(convert_compare, requested))
     for _ in range_compares.steps(store):
         pass
     for compare in requested:
         kvs = [KeyValue.FromString(kv) for kv in store.range(compare.key, compare.range_end).kvs]
-        assert range_compares.holds(compare) == holds_for_each_key(kvs, compare), compare
+        assert range_compares.holds(convert_compare(compare)) == holds_for_each_key(kvs, compare), compare
 
 
 def test_followers_do_not_read_the_ranges_of_a_txn(stores: tuple[Store, ModelStore]) -> None:
@@ -222,7 +223,7 @@ def test_many_compares_share_one_read(stores: tuple[Store, ModelStore], compares
         ]
     )
     reads = store.metrics.ranges
-    assert decode(read_txn(store, request)).succeeded
+    assert decode(read_txn(store, MessageTxn(request))).succeeded
     assert store.metrics.ranges == reads + 1
 
 

@@ -6,11 +6,11 @@ import asyncio
 
 import pytest
 
-from etcdpy.api.rpc.grpc.response_encoding import LIST_BYTES_MIN
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.kv import KV
 from etcdpy.api.rpc.services.range_call import RangeCall
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.responses import LIST_BYTES_MIN
 from tests.api.rpc.fakes import FakeMember, RecordingCall, read_range
 from tests.api.rpc.grpc_wire import MemoryClient, pack_message
 from tests.api.rpc.harness import run_async, serving_member

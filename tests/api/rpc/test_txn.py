@@ -18,13 +18,14 @@ from etcdpy.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from etcdpy.server.apply.txn import apply_put, read_txn
+from etcdpy.proto.wire.kv_requests import MessageTxn
+from etcdpy.server.apply.txn import read_txn
 from etcdpy.server.errors import KeyNotFound
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Compacted, FutureRevision, Store
 from etcdpy.storage.backend import Backend
 from tests.api.rpc.fakes import ModelStore
-from tests.support.applying import apply_delete_range, apply_txn
+from tests.support.applying import apply_delete_range, apply_txn, execute_put
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -51,7 +52,7 @@ class Executor:
     def put(self, key: bytes, value: bytes = b"", **fields: Any) -> PutResponse:
         txn = self.store.begin()
         try:
-            return apply_put(txn, self.lessor, PutRequest(key=key, value=value, **fields))
+            return execute_put(txn, self.lessor, PutRequest(key=key, value=value, **fields))
         finally:
             txn.end()
 
@@ -76,7 +77,7 @@ class Executor:
         return None if kv is None else KeyValue.FromString(kv)
 
 
-@pytest.fixture(params=["model", "store"])
+@pytest.fixture(params=[pytest.param("model", marks=pytest.mark.patches), "store"])
 def executor(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Executor]:
     """Run the test with a simple model of the store, and with the store itself."""
     if request.param == "model":
@@ -384,7 +385,7 @@ class TestReadOnly:
             success=[get(b"x")],
             failure=[get(b"a"), get(b"a", count_only=True)],
         )
-        response = read_txn(executor.store, request)
+        response = read_txn(executor.store, MessageTxn(request))
         assert not response.succeeded
         first, second = (operation.response_range for operation in response.responses)
         assert (first.kvs[0].value, first.count, first.header.revision) == (b"1", 1, 2)
@@ -392,4 +393,4 @@ class TestReadOnly:
 
     def test_read_only_txn_is_checked_before_it_reads(self, executor: Executor) -> None:
         with pytest.raises(FutureRevision):
-            read_txn(executor.store, TxnRequest(success=[get(b"a"), get(b"a", revision=2)]))
+            read_txn(executor.store, MessageTxn(TxnRequest(success=[get(b"a"), get(b"a", revision=2)])))

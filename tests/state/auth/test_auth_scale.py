@@ -5,6 +5,7 @@ import random
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.kv_requests import MessageTxn
 from etcdpy.server.apply.permissions import LEASE_PAGE_KEYS, PermissionChecks
 from etcdpy.state.auth import AuthInfo, AuthOldRevision, PermissionDenied, SimpleTokens
 from etcdpy.state.auth.ranges import KeyRanges
@@ -61,7 +62,7 @@ def test_check_of_a_large_lease_skips_permitted_ranges(state):
     add_user(state.auth, "agent", "agent")
     put = {"request_put": {"key": b"a/new", "lease": LEASE}}
     state.auth.visited = 0
-    state.checks.check_txn(state.info("agent"), pb.TxnRequest(success=[put] * 10))
+    state.checks.check_txn(state.info("agent"), MessageTxn(pb.TxnRequest(success=[put] * 10)))
     assert state.auth.visited <= 3 * LEASE_PAGE_KEYS
     with pytest.raises(AuthOldRevision):
         state.checks.check_lease(AuthInfo("agent", 1), LEASE)

@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.kv_requests import DecodedDelete
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store, WatchHub
@@ -48,7 +48,7 @@ class State:
 
     def delete_all(self):
         write = SteppedWrite(self.store, self.hub, Lessor(self.backend, 2))
-        write.delete_range(pb.DeleteRangeRequest(key=b"k/", range_end=b"k0"), needs_response=False)
+        write.delete_range(DecodedDelete(b"k/", b"k0", False), needs_response=False)
         while write.resume(ROWS) is None:
             if write.needs_flush:
                 self.backend.flush_sync()

@@ -14,12 +14,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
+from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.rpc_pb2 import TxnRequest
+    from etcdpy.proto.wire.kv_requests import DecodedTxn
     from etcdpy.server.space.delete_size import DeletingRequest
 
 # The metadata key that JSON gateways add to every forwarded RPC.
@@ -82,7 +83,7 @@ def check_read(member: MemberView, call: Call, key: bytes, range_end: bytes = b"
     _check_revision(member, info)
 
 
-def check_txn_read(member: MemberView, call: Call, request: TxnRequest) -> None:
+def check_txn_read(member: MemberView, call: Call, request: DecodedTxn) -> None:
     """Raise an error unless the caller may execute a read-only Txn."""
     info = auth_info(member, call)
     member.state.permissions.check_txn(info, request)
@@ -98,11 +99,11 @@ def may_delete(member: MemberView, call: Call, request: DeletingRequest) -> bool
     info, permissions = auth_info(member, call), member.state.permissions
     try:
         if isinstance(request, DeleteRangeRequest):
-            permissions.check_delete(info, request)
+            permissions.check_delete(info, convert_delete(request))
         elif isinstance(request, LeaseRevokeRequest):
             permissions.check_revoke(info, request)
         else:
-            permissions.check_txn(info, request)
+            permissions.check_txn(info, MessageTxn(request))
     except AuthError:
         return False
     return True

@@ -9,7 +9,7 @@ from mypy_extensions import mypyc_attr
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info, may_delete
 from etcdpy.api.rpc.grpc.request_decoding import encode_canonical
-from etcdpy.api.rpc.grpc.response_encoding import HeaderEncoder
+from etcdpy.proto.wire.responses import HeaderEncoder
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

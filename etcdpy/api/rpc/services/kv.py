@@ -9,9 +9,6 @@ from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import check_admin, check_read, check_txn_read
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.response_encoding import (
-    single_key,
-)
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.api.rpc.services.paged_reads import send_txn_response
@@ -26,12 +23,14 @@ from etcdpy.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from etcdpy.server.apply.fast_requests import (
+from etcdpy.proto.wire.fast_requests import (
     COMPARES_MAX,
     fast_decode_delete,
     fast_decode_put,
     fast_decode_txn,
+    single_key,
 )
+from etcdpy.proto.wire.kv_requests import MessageTxn, convert_put
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.request_checks import (
     check_delete,
@@ -75,14 +74,14 @@ class KV(Service):
 
     def put(self, call: Call, data: bytes) -> None:
         """Write a key."""
-        simple = fast_decode_put(data)
-        if simple is not None:
-            if not self._member.has_space(simple):  # `_check_space`, inlined for speed
+        decoded = fast_decode_put(data)
+        if decoded is not None:
+            if not self._member.has_space(decoded):  # `_check_space`, inlined for speed
                 raise NoSpace
             self.propose_canonical(call, "put", data)
             return
         request = decode_request(PutRequest, data)
-        self._check_space(request)
+        self._check_space(convert_put(request))
         check_put(request)
         self.propose(call, "put", request)
 
@@ -145,16 +144,17 @@ class KV(Service):
     def txn(self, call: Call, data: bytes) -> None:
         """Run a transaction. Read-only transactions bypass the Raft log."""
         member = self._member
-        simple = fast_decode_txn(data)
-        if simple is not None and member.config.max_txn_ops >= COMPARES_MAX:
-            self._check_space(simple)
+        decoded = fast_decode_txn(data)
+        if decoded is not None and member.config.max_txn_ops >= COMPARES_MAX:
+            self._check_space(decoded)
             self.propose_canonical(call, "txn", data)
             return
         request = decode_request(TxnRequest, data)
-        self._check_space(request)
+        txn = MessageTxn(request)
+        self._check_space(txn)
         check_txn(request, member.config.max_txn_ops)
         if is_txn_read_only(request):
-            read = partial(self._read_txn, call, request)
+            read = partial(self._read_txn, call, txn)
             self._run_read(call, read, is_serializable=is_txn_serializable(request))
         else:
             self.check_room_to_delete(call, request)
@@ -164,7 +164,7 @@ class KV(Service):
         if not self._member.has_space(request):
             raise NoSpace
 
-    def _read_txn(self, call: Call, request: TxnRequest, is_admitted: bool = False) -> None:
+    def _read_txn(self, call: Call, request: MessageTxn, is_admitted: bool = False) -> None:
         """Run a read-only Txn and record its duration. Large reads are subject to backpressure."""
         member, client = self._member, call.client
         started = member.clock()
@@ -179,7 +179,7 @@ class KV(Service):
         try:
             if member.state.auth.is_enabled:
                 check_txn_read(member, call, request)
-            if not any(compare.range_end for compare in request.compare):
+            if not any(compare.range_end for compare in request.compares()):
                 response = read_txn(store, request)
             elif is_admitted:
                 RangeCompareTxn(member, self.header, call, request, on_read)

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_lease, check_lease_keys, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.api.rpc.grpc.response_encoding import encode_renewal
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.rpc_pb2 import (
@@ -22,6 +21,7 @@ from etcdpy.proto.rpc_pb2 import (
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 )
+from etcdpy.proto.wire.responses import encode_renewal
 from etcdpy.server.errors import NoSpace, Stopped
 from etcdpy.server.lease_lists import Listings, list_leases
 from etcdpy.server.proposals import Done, Result

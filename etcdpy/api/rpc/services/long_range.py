@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.api.rpc.grpc.response_encoding import LIST_BYTES_MIN, EncodedList
 from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX, LargeResponse
+from etcdpy.proto.wire.responses import LIST_BYTES_MIN, EncodedList
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,9 +14,19 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.backpressure import Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large, to_rpc_error
-from etcdpy.api.rpc.grpc.response_encoding import EncodedList, encode_kvs, kv_fields, range_tail
 from etcdpy.proto.wire.parts import total_size
-from etcdpy.proto.wire.protobuf import encode_field, encode_varint
+from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.proto.wire.responses import (
+    RESPONSE_RANGE,
+    RESPONSE_TXN,
+    RESPONSES,
+    SUCCEEDED,
+    EncodedList,
+    encode_kvs,
+    encode_operation_header,
+    kv_fields,
+    range_tail,
+)
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.errors import Stopped
 
@@ -27,7 +37,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.rpc_pb2 import TxnResponse
     from etcdpy.server.apply.large_txn_response import OpenRange
-    from etcdpy.server.apply.ranges import Reader
+    from etcdpy.state.mvcc import RangeReader
 
 # Responses within these limits are buffered in memory, which is faster than reading them twice.
 RESPONSE_BYTES_MAX: Final = 16 << 20
@@ -44,12 +54,7 @@ ROW_BYTES: Final = 200
 # Under memory pressure, only one read at a time may sort more than this many bytes.
 SORTED_BYTES_MAX: Final = 128 * 1024
 
-_HEADER: Final = b"\x0a"  # header = 1 in all responses
 _EMPTY_HEADER: Final = b"\x0a\x00"
-_SUCCEEDED: Final = b"\x10\x01"  # TxnResponse.succeeded = 2
-_RESPONSES: Final = b"\x1a"  # TxnResponse.responses = 3
-_RESPONSE_RANGE: Final = b"\x0a"  # ResponseOp.response_range = 1
-_RESPONSE_TXN: Final = b"\x22"  # ResponseOp.response_txn = 4
 
 
 class PagedRead:
@@ -65,7 +70,7 @@ class PagedRead:
         self,
         member: MemberView,
         call: Call,
-        readers: Sequence[Reader],
+        readers: Sequence[RangeReader],
         on_read: Callable[[bool], None] | None = None,
         *,
         may_wait: bool = True,
@@ -169,7 +174,7 @@ class MeasuredRange:
         fields: the encoded fields, kept only while the response is buffered in memory.
     """
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: RangeReader) -> None:
         self.reader = reader
         self.size = 0
         self.fields: list[bytes] = []
@@ -314,7 +319,7 @@ class LargeResponse(PagedRead):
         else:
             self._schedule_chunk(self._send)
 
-    def _read_chunk(self, reader: Reader) -> list[bytes]:
+    def _read_chunk(self, reader: RangeReader) -> list[bytes]:
         client = self._client
         has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
         if has_room or client.may_buffer or self._is_buffered_whole:
@@ -349,22 +354,22 @@ def send_txn_response(
 
 def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]]) -> tuple[list[Part], int]:
     """Return the parts of a TxnResponse without its header, and their size in bytes."""
-    parts: list[Part] = [_SUCCEEDED] if response.succeeded else []
+    parts: list[Part] = [SUCCEEDED] if response.succeeded else []
     for operation in response.responses:
         kind = operation.WhichOneof("response")
         inner: list[Part]
         if kind == "response_txn":
             inner, size = _txn_parts(operation.response_txn, ranges)
             inner.insert(0, _EMPTY_HEADER)
-            inner.insert(0, _RESPONSE_TXN + encode_varint(size + len(_EMPTY_HEADER)))
+            inner.insert(0, RESPONSE_TXN + encode_varint(size + len(_EMPTY_HEADER)))
         elif kind is None:
             revision, measured = next(ranges)
-            header = encode_field(_HEADER, b"\x18" + encode_varint(revision))
+            header = encode_operation_header(revision)
             size = len(header) + measured.size + len(measured.tail)
-            inner = [_RESPONSE_RANGE + encode_varint(size) + header, measured, measured.tail]
+            inner = [RESPONSE_RANGE + encode_varint(size) + header, measured, measured.tail]
         else:
             inner = [operation.SerializeToString()]
-        parts += [_RESPONSES + encode_varint(_size_of(inner)), *inner]
+        parts += [RESPONSES + encode_varint(_size_of(inner)), *inner]
     return parts, _size_of(parts)
 
 

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, TINY_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read
-from etcdpy.api.rpc.grpc.response_encoding import (
+from etcdpy.api.rpc.services.long_range import LongRange
+from etcdpy.proto.wire.parts import total_size
+from etcdpy.proto.wire.responses import (
     LIST_BYTES_MIN,
     EncodedList,
     encode_list,
     encode_range,
     encode_single,
 )
-from etcdpy.api.rpc.services.long_range import LongRange
-from etcdpy.proto.wire.parts import total_size
 from etcdpy.server.apply.large_txn_response import OpenRange
 from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.rpc_pb2 import TxnRequest
+    from etcdpy.proto.wire.kv_requests import DecodedTxn
     from etcdpy.state.mvcc import KeyMeta, RangeReader, Store
 
 
@@ -55,7 +55,7 @@ class RangeCompareTxn(PagedRead):
         member: MemberView,
         header: Callable[[int], bytes],
         call: Call,
-        request: TxnRequest,
+        request: DecodedTxn,
         on_read: Callable[[bool], None],
     ) -> None:
         super().__init__(member, call, (), on_read)
@@ -64,9 +64,9 @@ class RangeCompareTxn(PagedRead):
         self._begin()
 
     def _begin(self) -> None:
-        compares = self._request.compare
+        compares = self._request.compares()
         self._reader = StoreAt(self._store)
-        self._compares = RangeCompares(compare for compare in compares if compare.range_end)
+        self._compares = RangeCompares(compares)
         self._steps = self._compares.steps(self._reader)
         if all(key_compare_holds(self._reader, compare) for compare in compares if not compare.range_end):
             self._schedule(self._compare_next)
@@ -94,7 +94,5 @@ class RangeCompareTxn(PagedRead):
         request = self._request
         response = read_branches(self._reader, request, [succeeded])
         self._report_read(success=True)
-        self._store.metrics.count_txn(
-            len(request.compare) + len(request.success if succeeded else request.failure)
-        )
+        self._store.metrics.count_txn(len(request.compares()) + len(request.branch(succeeded)))
         send_txn_response(self._member, self._header(self._reader.revision), self._call, response)

@@ -6,10 +6,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.permissions import check_read
-from etcdpy.api.rpc.grpc.response_encoding import encode_stream_chunk, range_tail
 from etcdpy.api.rpc.services.paged_reads import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.parts import total_size
+from etcdpy.proto.wire.responses import encode_stream_chunk, range_tail
 from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.values import STEP_BYTES
 

@@ -1,4 +1,4 @@
-"""Fast encoders for common responses, and a parser for single-key reads, that avoid protobuf objects.
+"""Fast encoders for common responses that avoid protobuf objects.
 
 Every etcd response begins with the field `header = 1`, and only the header depends on the member. A response
 is therefore a header from `HeaderEncoder` followed by a *body* with the other fields. Range bodies are built
@@ -20,6 +20,27 @@ _TAG_MEMBER_ID: Final = b"\x10"
 _TAG_REVISION: Final = b"\x18"
 _TAG_RAFT_TERM: Final = b"\x20"
 _TAG_RANGE_RESPONSE: Final = b"\x0a"  # in a RangeStreamResponse
+
+SUCCEEDED: Final = b"\x10\x01"  # TxnResponse.succeeded = 2
+RESPONSES: Final = b"\x1a"  # TxnResponse.responses = 3
+# The tags of a ResponseOp.
+RESPONSE_RANGE: Final = b"\x0a"
+RESPONSE_PUT: Final = b"\x12"
+RESPONSE_DELETE: Final = b"\x1a"
+RESPONSE_TXN: Final = b"\x22"
+ONE_DELETED: Final = b"\x10\x01"  # DeleteRangeResponse.deleted = 2
+
+
+class EncodedResponse:
+    """A pre-encoded body. Building a protobuf message would cost more than applying the request."""
+
+    __slots__ = ("_data",)
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+
+    def SerializeToString(self) -> bytes:  # noqa: N802  # as in protobuf
+        return self._data
 
 
 class HeaderEncoder:
@@ -138,18 +159,15 @@ def encode_renewal(header: bytes, lease_id: int, ttl: int) -> bytes:
     return b"%b\x10%b\x18%b" % (header, encode_varint(lease_id), encode_varint(ttl))
 
 
-def single_key(data: bytes) -> tuple[bytes, bool] | None:
-    """Parse a RangeRequest for one short key. Return (key, serializable), or None for other requests.
+def encode_operation_header(revision: int) -> bytes:
+    """Encode the header field of one operation's response in a Txn, which has only the revision."""
+    number = encode_varint(revision)
+    return b"%b%b%b%b" % (_TAG_HEADER, encode_varint(1 + len(number)), _TAG_REVISION, number)
 
-    Most reads have this form. Parsing it by hand is ten times faster than decoding a message and checking its
-    fields.
-    """
-    size = len(data)
-    if size < 3 or data[0] != 0x0A or not 0 < data[1] < 0x80:
-        return None
-    end = data[1] + 2
-    if size == end:
-        return data[2:], False
-    if size == end + 2 and data[end:] == b"\x38\x01":  # serializable = 7, true
-        return data[2:end], True
-    return None
+
+def encode_short_txn(succeeded: bool, operation: bytes) -> EncodedResponse:
+    """Encode the body of a TxnResponse with one serialized ResponseOp, or none if `operation` is empty."""
+    outcome = SUCCEEDED if succeeded else b""
+    if not operation:
+        return EncodedResponse(outcome)
+    return EncodedResponse(b"%b%b%b%b" % (outcome, RESPONSES, encode_varint(len(operation)), operation))

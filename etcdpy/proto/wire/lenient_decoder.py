@@ -15,13 +15,11 @@ from google.protobuf.message_factory import GetMessageClass
 
 from etcdpy.proto.names import decode_name
 from etcdpy.proto.rpc_pb2 import RequestOp, TxnRequest
-from etcdpy.proto.wire.protobuf import decode_varint, field_bounds
+from etcdpy.proto.wire.protobuf import FIXED_SIZES, LENGTH_DELIMITED, VARINT, decode_varint, read_field
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-# Wire types.
-_VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 # Mutually recursive message types. Trying protobuf on them would reparse the rest of the request per level.
 _NESTING: Final = (TxnRequest, RequestOp)
 
@@ -95,23 +93,17 @@ class _Fields:
 
     def _read_field(self, at: int, end: int) -> int:
         """Read one field and return where the next one starts. Unknown fields are skipped."""
-        tag, at = decode_varint(self._data, at)
+        tag, start, at = read_field(self._data, at, end)
         field = self._message.DESCRIPTOR.fields_by_number.get(tag >> 3)
         wire_type = tag & 7
-        if wire_type == _VARINT:
-            number, at = decode_varint(self._data, at)
+        if wire_type == VARINT:
             if field is not None and field.cpp_type not in _NOT_NUMBERS:
-                self._set(field, _convert_number(field, number))
-        elif wire_type == _BYTES:
-            start, at = field_bounds(self._data, at, end)
+                self._set(field, _convert_number(field, decode_varint(self._data, start)[0]))
+        elif wire_type == LENGTH_DELIMITED:
             if field is not None and field.cpp_type in _NOT_NUMBERS:
                 self._set_bytes(field, start, at)
-        elif wire_type in (_FIXED64, _FIXED32):
-            at += 8 if wire_type == _FIXED64 else 4
-        else:
+        elif wire_type not in FIXED_SIZES:
             raise DecodeError(f"unexpected wire type {wire_type}")
-        if at > end:
-            raise DecodeError("a field extends past the end of its message")
         return at
 
     def _set_bytes(self, field: Any, start: int, end: int) -> None:
