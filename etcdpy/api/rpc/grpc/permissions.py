@@ -4,8 +4,8 @@ A caller is identified by a token in the metadata, or by a verified certificate 
 The certificate is used only with `--client-cert-auth`, and never for calls through a gateway, because it
 would be the gateway's own (CVE-2018-16886).
 
-These functions must only be called while `state.auth.is_enabled`. Writes are checked again when they are
-applied (`server.apply.permissions`).
+Except for `check_user` and `check_admin`, these functions must only be called while `state.auth.is_enabled`.
+Writes are checked again when they are applied (`server.apply.permissions`).
 """
 
 from __future__ import annotations
@@ -71,9 +71,16 @@ def user_info(member: MemberView, call: Call) -> AuthInfo:
     return info
 
 
+def check_user(member: MemberView, call: Call) -> None:
+    """Raise an error if auth is enabled and the caller is anonymous or has an invalid token."""
+    if member.state.auth.is_enabled:
+        user_info(member, call)
+
+
 def check_admin(member: MemberView, call: Call) -> None:
-    """Raise an error unless the caller has the root role."""
-    member.state.auth.check_admin(auth_info(member, call))
+    """Raise an error if auth is enabled and the caller lacks the root role."""
+    if member.state.auth.is_enabled:
+        member.state.auth.check_admin(auth_info(member, call))
 
 
 def check_read(member: MemberView, call: Call, key: bytes, range_end: bytes = b"") -> None:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import check_admin, token_of, user_info
+from etcdpy.api.rpc.grpc.permissions import check_admin, check_user, token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
@@ -32,33 +32,16 @@ class Cluster(Service):
         """Return the methods of this service for the router."""
         service = "/etcdserverpb.Cluster/"
         return [
-            Method(service + "MemberAdd", Kind.UNARY, self.member_add),
-            Method(service + "MemberRemove", Kind.UNARY, self.member_remove),
-            Method(service + "MemberUpdate", Kind.UNARY, self.member_update),
+            Method(service + "MemberAdd", Kind.UNARY, partial(self._change, MemberAddRequest)),
+            Method(service + "MemberRemove", Kind.UNARY, partial(self._change, MemberRemoveRequest)),
+            Method(service + "MemberUpdate", Kind.UNARY, partial(self._change, MemberUpdateRequest)),
             Method(service + "MemberList", Kind.UNARY, self.member_list),
-            Method(service + "MemberPromote", Kind.UNARY, self.member_promote),
+            Method(service + "MemberPromote", Kind.UNARY, partial(self._change, MemberPromoteRequest)),
         ]
-
-    def member_add(self, call: Call, data: bytes) -> None:
-        """Add a voter or a learner."""
-        self._change(call, decode_request(MemberAddRequest, data))
-
-    def member_remove(self, call: Call, data: bytes) -> None:
-        """Remove a member. Its ID can never rejoin the cluster."""
-        self._change(call, decode_request(MemberRemoveRequest, data))
-
-    def member_update(self, call: Call, data: bytes) -> None:
-        """Replace the peer URLs of a member."""
-        self._change(call, decode_request(MemberUpdateRequest, data))
-
-    def member_promote(self, call: Call, data: bytes) -> None:
-        """Turn a learner into a voter."""
-        self._change(call, decode_request(MemberPromoteRequest, data))
 
     def member_list(self, call: Call, data: bytes) -> None:
         """List the members."""
-        if self._member.state.auth.is_enabled:
-            user_info(self._member, call)
+        check_user(self._member, call)
 
         def read() -> None:
             self.respond(call, MemberListResponse(members=self._member.member_list()), 0)
@@ -68,15 +51,11 @@ class Cluster(Service):
         else:
             read()
 
-    def _change(
-        self,
-        call: Call,
-        request: MemberAddRequest | MemberRemoveRequest | MemberUpdateRequest | MemberPromoteRequest,
-    ) -> None:
-        token = ""
-        if self._member.state.auth.is_enabled:
-            check_admin(self._member, call)
-            token = token_of(call) or ""
+    def _change(self, request_type: type[Any], call: Call, data: bytes) -> None:
+        """Add a member, remove it for good, replace its peer URLs, or turn a learner into a voter."""
+        request = decode_request(request_type, data)
+        check_admin(self._member, call)
+        token = (token_of(call) or "") if self._member.state.auth.is_enabled else ""
 
         def changed(result: Result) -> None:
             if result.error is not None:

@@ -98,8 +98,7 @@ class KV(Service):
 
     def compact(self, call: Call, data: bytes) -> None:
         """Discard revisions older than the given one."""
-        if self._member.state.auth.is_enabled:
-            check_admin(self._member, call)
+        check_admin(self._member, call)
         self.propose(call, "compaction", decode_request(CompactionRequest, data))
 
     def range(self, call: Call, data: bytes) -> None:

@@ -9,10 +9,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import check_lease, check_lease_keys, user_info
+from etcdpy.api.rpc.grpc.permissions import check_lease, check_lease_keys, check_user, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
+from etcdpy.api.rpc.services.range_call import run_read
 from etcdpy.proto.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
@@ -69,15 +70,13 @@ class Lease(Service):
             raise NoSpace
         while request.ID == 0:
             request.ID = member.request_ids.next_lease_id()
-        if member.state.auth.is_enabled:
-            user_info(member, call)
+        check_user(member, call)
         self.propose(call, "lease_grant", request)
 
     def revoke(self, call: Call, data: bytes) -> None:
         """Revoke a lease and delete its keys."""
         request = decode_request(LeaseRevokeRequest, data)
-        if self._member.state.auth.is_enabled:
-            user_info(self._member, call)
+        check_user(self._member, call)
         self.check_room_to_delete(call, request)
         self.propose(call, "lease_revoke", request)
 
@@ -89,8 +88,7 @@ class Lease(Service):
         """Respond with the remaining time of a lease and, if requested, its keys."""
         request = decode_request(LeaseTimeToLiveRequest, data)
         member = self._member
-        if member.state.auth.is_enabled:
-            user_info(member, call)
+        check_user(member, call)
         if request.keys:
             call.client.read_in_turn(call, partial(self._list_keys, call, data, request))
         else:
@@ -125,8 +123,7 @@ class Lease(Service):
     def leases(self, call: Call, data: bytes) -> None:
         """Respond with the ids of all leases that this member has applied."""
         member = self._member
-        if member.state.auth.is_enabled:
-            user_info(member, call)
+        check_user(member, call)
         call.client.read_in_turn(call, partial(self._list_leases, call, data))
 
     def _list_leases(self, call: Call, data: bytes, end: Callable[[], None]) -> None:
@@ -162,15 +159,9 @@ class Lease(Service):
         lessor = self._member.state.lessor
         if not lessor.is_loading:
             return False
-
-        def repeat() -> None:
-            try:
-                if not call.closed:
-                    method(call, data)
-            except FAULTS as error:
-                call.fail(to_rpc_error(error))
-
-        lessor.when_loaded(partial(self._member.work.add, repeat))
+        lessor.when_loaded(
+            partial(self._member.work.add, partial(run_read, call, partial(method, call, data)))
+        )
         return True
 
 

@@ -8,7 +8,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import check_admin, user_info
+from etcdpy.api.rpc.grpc.permissions import check_admin, check_user
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
@@ -65,9 +65,9 @@ class Maintenance(Service):
         """List, raise or clear alarms."""
         request = decode_request(AlarmRequest, data)
         if request.action == AlarmRequest.GET:
-            self._check_user(call)
+            check_user(self._member, call)
         else:
-            self._check_admin(call)
+            check_admin(self._member, call)
         if not AlarmRequest.GET <= request.action <= AlarmRequest.DEACTIVATE:
             raise UnknownMethod
         if request.action == AlarmRequest.ACTIVATE and request.alarm not in AlarmType.values():
@@ -76,13 +76,13 @@ class Maintenance(Service):
 
     def status(self, call: Call, data: bytes) -> None:
         """Respond with the status of this member."""
-        self._check_user(call)
+        check_user(self._member, call)
         member = self._member
         call.reply(self.header(member.state.store.revision) + member.status())
 
     def defragment(self, call: Call, data: bytes) -> None:
         """Return unused space of the backend to the file system."""
-        self._check_admin(call)
+        check_admin(self._member, call)
         health = self._health
 
         def done(result: Result) -> None:
@@ -96,7 +96,7 @@ class Maintenance(Service):
 
     def hash(self, call: Call, data: bytes) -> None:
         """Respond with the hash of the whole backend."""
-        self._check_admin(call)
+        check_admin(self._member, call)
         self._member.hash(partial(self._send_hash, call, self._member.state.store, perf_counter()))
 
     def _send_hash(
@@ -110,7 +110,7 @@ class Maintenance(Service):
 
     def hash_kv(self, call: Call, data: bytes) -> None:
         """Respond with the hash of all keys up to a revision."""
-        self._check_admin(call)
+        check_admin(self._member, call)
         done = partial(self._send_hash_kv, call, self._member.state.store, perf_counter())
         self._member.hash_kv(decode_request(HashKVRequest, data).revision, done)
 
@@ -128,7 +128,7 @@ class Maintenance(Service):
     def snapshot(self, call: Call, data: bytes) -> None:
         """Send the backend as a database file."""
         decode_request(SnapshotRequest, data)  # it has no fields, but must be well-formed
-        self._check_admin(call)
+        check_admin(self._member, call)
 
         def opened(source: SnapshotSource | None, error: Exception | None) -> None:
             if source is None:
@@ -142,25 +142,17 @@ class Maintenance(Service):
 
     def move_leader(self, call: Call, data: bytes) -> None:
         """Transfer leadership to another member."""
-        self._check_admin(call)
+        check_admin(self._member, call)
         target = decode_request(MoveLeaderRequest, data).targetID
         self._member.move_leader(target, partial(self.send_result_without_header, call))
 
     def downgrade(self, call: Call, data: bytes) -> None:
         """Validate, enable or cancel a downgrade of the cluster to an older release."""
-        self._check_admin(call)
+        check_admin(self._member, call)
         request = decode_request(DowngradeRequest, data)
         if not DowngradeRequest.VALIDATE <= request.action <= DowngradeRequest.CANCEL:
             raise UnknownMethod
         self._member.downgrade(request, partial(self.send_result, call))
-
-    def _check_user(self, call: Call) -> None:
-        if self._member.state.auth.is_enabled:
-            user_info(self._member, call)
-
-    def _check_admin(self, call: Call) -> None:
-        if self._member.state.auth.is_enabled:
-            check_admin(self._member, call)
 
 
 def _snapshot_error(error: Exception) -> RpcError:

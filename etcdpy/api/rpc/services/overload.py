@@ -25,6 +25,5 @@ class Overload:
 
     def slowed_clients(self, call: Call, data: bytes) -> None:
         """Respond with the throttled clients that the port found in its last periodic check."""
-        if self._member.state.auth.is_enabled:
-            check_admin(self._member, call)
+        check_admin(self._member, call)
         call.reply(SlowedClientsResponse(clients=call.client.shared.slowed).SerializeToString())

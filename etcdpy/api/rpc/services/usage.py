@@ -29,8 +29,7 @@ class Usage:
     def scan(self, call: Call, data: bytes) -> None:
         """Send the progress of a scan, then its report."""
         request = decode_request(UsageRequest, data)
-        if self._member.state.auth.is_enabled:
-            check_admin(self._member, call)
+        check_admin(self._member, call)
         try:
             check_request(request)
         except ValueError as error:

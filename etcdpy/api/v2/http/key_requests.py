@@ -9,17 +9,12 @@ from __future__ import annotations
 import posixpath
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 from urllib.parse import unquote, unquote_plus
 
 from etcdpy.api.v2.store import KEYS_ROOT, V2Error
 from etcdpy.api.v2.store.errors import Code
+from etcdpy.api.v2.store.events import SECOND_NS
 from etcdpy.proto.etcdserver_pb2 import Request
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    Form = Mapping[str, Sequence[str]]
 
 PREFIX = "/v2/keys"
 # Go's size limit for form bodies.
@@ -27,7 +22,6 @@ FORM_BYTES_MAX = 10 * 1024 * 1024
 # Deeper directories could not be listed, and Python's JSON parser could not read them from a snapshot.
 DEPTH_MAX = 100
 UINT64_MAX = 2**64 - 1
-SECOND_NS = 1_000_000_000
 
 _TRUE = frozenset(("1", "t", "T", "TRUE", "true", "True"))
 _FALSE = frozenset(("0", "f", "F", "FALSE", "false", "False"))
@@ -91,8 +85,8 @@ def parse(method: str, raw_path: str, query: str, body: str, now_ns: int) -> Key
 class _Fields:
     """The first value of each form or query field."""
 
-    def __init__(self, form: Form, query: Form) -> None:
-        self._values = {name: values[0] for name, values in (*query.items(), *form.items())}
+    def __init__(self, form: dict[str, str], query: dict[str, str]) -> None:
+        self._values = query | form
 
     def has(self, name: str) -> bool:
         return name in self._values
@@ -123,14 +117,8 @@ def _quote(name: str) -> str:
     return f'"{name}"'
 
 
-def _parse_form(text: str) -> Form:
-    fields: dict[str, list[str]] = {}
-    for name, value in _pairs(text):
-        fields.setdefault(name, []).append(value)
-    return fields
-
-
-def _pairs(text: str) -> Iterator[tuple[str, str]]:
+def _parse_form(text: str) -> dict[str, str]:
+    fields: dict[str, str] = {}
     for piece in text.split("&"):
         if not piece:
             continue
@@ -140,7 +128,8 @@ def _pairs(text: str) -> Iterator[tuple[str, str]]:
         if bad is not None:
             raise V2Error(Code.INVALID_FORM, f'invalid URL escape "{bad.group()}"')
         name, _, value = piece.partition("=")
-        yield unquote_plus(name), unquote_plus(value)
+        fields.setdefault(unquote_plus(name), unquote_plus(value))
+    return fields
 
 
 def _int64(number: int) -> int:

@@ -7,12 +7,13 @@ headers are sent immediately, and the event follows when it happens.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
 from etcdpy.api.v2.http import key_requests
-from etcdpy.api.v2.http.members import V2Members
+from etcdpy.api.v2.http.members import V2Members, result_of
 from etcdpy.api.v2.http.statistics import V2Stats
 from etcdpy.api.v2.store import KEYS_ROOT, Action, Event, StoreFault, V2Error
 from etcdpy.api.v2.store.errors import MESSAGES, Code
@@ -26,8 +27,6 @@ if TYPE_CHECKING:
     from etcdpy.api.v2.raft_statistics import Statistics
     from etcdpy.api.v2.store import Watcher
     from etcdpy.net.http1.messages import Handler, Request
-    from etcdpy.proto import etcdserver_pb2
-    from etcdpy.server.proposals import Result
 
 # A path that ends with a slash also matches all paths below it.
 PATHS = ("/v2/keys", "/v2/keys/", "/v2/members", "/v2/members/", "/v2/machines", "/v2/stats/")
@@ -97,7 +96,7 @@ class V2Api:
             )
         if request.Method == "GET":
             request.Method = "QGET"
-        result = await propose(self._member, request)
+        result = await result_of(partial(self._member.propose_entry, partial(encode_entry, request)))
         if result.error is not None:
             try:
                 raise result.error
@@ -166,18 +165,6 @@ async def _write_events(request: Request, watcher: Watcher, has_events: asyncio.
             return
         has_events.clear()
         await has_events.wait()
-
-
-async def propose(member: MemberView, request: etcdserver_pb2.Request) -> Result:
-    """Propose a request and return its result."""
-    applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-
-    def done(result: Result) -> None:
-        if not applied.done():
-            applied.set_result(result)
-
-    member.propose_entry(lambda request_id: encode_entry(request, request_id), done)
-    return await applied
 
 
 async def _read_form(request: Request) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.net.http1.messages import BodyTooLarge, Response
@@ -15,9 +16,11 @@ from etcdpy.state.cluster.membership import MemberExists, MemberNotFound, Member
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.net.http1.messages import Request
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.proposals import Done, Result
 
 PREFIX = "/v2/members"
 MACHINES = "/v2/machines"
@@ -116,16 +119,21 @@ class V2Members:
     async def _change(
         self, request: pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest
     ) -> Result:
-        changed: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-
-        def done(result: Result) -> None:
-            if not changed.done():
-                changed.set_result(result)
-
-        self._member.change_members(request, done)
-        return await changed
+        return await result_of(partial(self._member.change_members, request))
 
     _handlers = {"GET": _list, "POST": _add, "DELETE": _remove, "PUT": _update}  # noqa: RUF012  # never modified
+
+
+async def result_of(start: Callable[[Done], None]) -> Result:
+    """Start an operation of the member, and wait for the result that it passes to its callback."""
+    future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+
+    def done(result: Result) -> None:
+        if not future.done():
+            future.set_result(result)
+
+    start(done)
+    return await future
 
 
 def _check_result(result: Result) -> None:

@@ -6,34 +6,37 @@ count as successes. Each member has its own counters.
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from etcdpy.api.v2.store.errors import V2Error
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_OPERATIONS = ("gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete")
 
 
-@dataclass(slots=True)
 class Stats:
-    """Counters since the member started. Field names and order match the JSON response."""
+    """Counters since the member started. The names and the order of `counts` match the JSON response."""
 
-    getsSuccess: int = 0  # noqa: N815  # names of the JSON fields
-    getsFail: int = 0  # noqa: N815
-    setsSuccess: int = 0  # noqa: N815
-    setsFail: int = 0  # noqa: N815
-    deleteSuccess: int = 0  # noqa: N815
-    deleteFail: int = 0  # noqa: N815
-    updateSuccess: int = 0  # noqa: N815
-    updateFail: int = 0  # noqa: N815
-    createSuccess: int = 0  # noqa: N815
-    createFail: int = 0  # noqa: N815
-    compareAndSwapSuccess: int = 0  # noqa: N815
-    compareAndSwapFail: int = 0  # noqa: N815
-    compareAndDeleteSuccess: int = 0  # noqa: N815
-    compareAndDeleteFail: int = 0  # noqa: N815
-    expireCount: int = 0  # noqa: N815
+    def __init__(self) -> None:
+        self.counts = {name + outcome: 0 for name in _OPERATIONS for outcome in ("Success", "Fail")}
+        self.counts["expireCount"] = 0
 
-    def count(self, operation: str, *, success: bool) -> None:
-        """Count an operation."""
-        name = operation + ("Success" if success else "Fail")
-        setattr(self, name, getattr(self, name) + 1)
+    def count_success(self, operation: str) -> None:
+        self.counts[operation + "Success"] += 1
+
+    @contextmanager
+    def counting(self, operation: str) -> Iterator[None]:
+        """Count an operation: as a failure if the block raises V2Error, and as a success if it completes."""
+        try:
+            yield
+        except V2Error:
+            self.counts[operation + "Fail"] += 1
+            raise
+        self.count_success(operation)
 
     def fields(self, watchers: int) -> dict[str, object]:
         """Return the fields of the JSON object."""
-        return {**asdict(self), "watchers": watchers}
+        return {**self.counts, "watchers": watchers}

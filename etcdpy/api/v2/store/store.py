@@ -71,12 +71,8 @@ class Store:
 
     def get(self, path: str, *, recursive: bool = False, is_sorted: bool = False) -> Event:
         """Read a key or a directory."""
-        try:
+        with self.stats.counting("gets"):
             node = self._find(normalize_path(path))
-        except V2Error:
-            self.stats.getsFail += 1
-            raise
-        self.stats.getsSuccess += 1
         now_ns = self._now_ns()
         view = node.view(now_ns)
         if node.is_dir:
@@ -121,7 +117,7 @@ class Store:
     ) -> Event:
         """Create or replace a key."""
         path = normalize_path(path)
-        try:
+        with self.stats.counting("sets"):
             before = self._find_or_none(path)
             if refresh:
                 if before is None:
@@ -131,40 +127,28 @@ class Store:
             if before is not None:
                 prev_node = before.view(self._now_ns())
             event = self._create(path, value, is_dir, Action.SET, expire_ns, replace=True)
-        except V2Error:
-            self.stats.setsFail += 1
-            raise
         event.prev_node = prev_node
         event.is_refresh = refresh
-        self.stats.setsSuccess += 1
         return self._publish(event)
 
     def create(
         self, path: str, value: str, *, is_dir: bool = False, unique: bool = False, expire_ns: int = 0
     ) -> Event:
         """Create a key. With `unique`, the key is created inside `path` and named by its index."""
-        try:
+        with self.stats.counting("create"):
             if unique:
                 path = f"{path}/{self.index + 1:020}"
             event = self._create(normalize_path(path), value, is_dir, Action.CREATE, expire_ns, replace=False)
-        except V2Error:
-            self.stats.createFail += 1
-            raise
-        self.stats.createSuccess += 1
         return self._publish(event)
 
     def update(self, path: str, value: str, *, expire_ns: int = 0, refresh: bool = False) -> Event:
         """Change the value and the TTL of an existing key."""
         path = normalize_path(path)
         self._check_writable(path, "update")
-        try:
+        with self.stats.counting("update"):
             node = self._find(path)
             if node.is_dir and value:
                 raise V2Error(Code.NOT_FILE, path, self.index)
-        except V2Error:
-            self.stats.updateFail += 1
-            raise
-        self.stats.updateSuccess += 1
         if node.is_dir:
             raise StoreFault(f"nodePath {path} : {V2Error(Code.NOT_FILE, '')}")
         return self._replace_value(Action.UPDATE, node, node.value if refresh else value, expire_ns, refresh)
@@ -182,13 +166,9 @@ class Store:
         """Change a key if its value and index match. An empty value and index 0 always match."""
         path = normalize_path(path)
         self._check_writable(path, "compareAndSwap")
-        try:
+        with self.stats.counting("compareAndSwap"):
             node = self._find_file(path)
             self._compare(node, prev_value, prev_index)
-        except V2Error:
-            self.stats.compareAndSwapFail += 1
-            raise
-        self.stats.compareAndSwapSuccess += 1
         new_value = node.value if refresh else value
         return self._replace_value(Action.COMPARE_AND_SWAP, node, new_value, expire_ns, refresh)
 
@@ -196,27 +176,19 @@ class Store:
         """Delete a key. `is_dir` also allows an empty directory, and `recursive` allows any directory."""
         path = normalize_path(path)
         self._check_writable(path, "delete")
-        try:
+        with self.stats.counting("delete"):
             node = self._find(path)
             if node.is_dir and not (is_dir or recursive):
                 raise V2Error(Code.NOT_FILE, path, self.index)
             if node.children and not recursive:
                 raise V2Error(Code.DIRECTORY_NOT_EMPTY, path, self.index)
-        except V2Error:
-            self.stats.deleteFail += 1
-            raise
-        self.stats.deleteSuccess += 1
         return self._remove(Action.DELETE, node)
 
     def compare_and_delete(self, path: str, prev_value: str, prev_index: int) -> Event:
         """Delete a key if its value and index match."""
         path = normalize_path(path)
-        try:
+        with self.stats.counting("compareAndDelete"):
             node = self._find(path)
-        except V2Error:
-            self.stats.compareAndDeleteFail += 1
-            raise
-        self.stats.compareAndDeleteSuccess += 1
         if node.is_dir:
             raise V2Error(Code.NOT_FILE, path, self.index)
         self._compare(node, prev_value, prev_index)
@@ -232,7 +204,7 @@ class Store:
                 continue
             if expire_ns > cutoff_ns:
                 break
-            self.stats.expireCount += 1
+            self.stats.counts["expireCount"] += 1
             events.append(self._remove(Action.EXPIRE, node))
         return events
 
@@ -242,7 +214,7 @@ class Store:
         A `value` of None means a directory.
         """
         name = {Action.SET: "sets", Action.UPDATE: "update", Action.DELETE: "delete"}.get(action, "create")
-        self.stats.count(name, success=True)
+        self.stats.count_success(name)
         next_index = self.index + 1
         node = NodeView(path, next_index, next_index, value, is_dir=value is None)
         if action is Action.DELETE:
@@ -253,7 +225,7 @@ class Store:
 
     def _check_writable(self, path: str, what: str) -> None:
         if path in _READ_ONLY:
-            self.stats.count(what, success=True)
+            self.stats.count_success(what)
             raise V2Error(Code.ROOT_READ_ONLY, "/", self.index)
 
     def _find(self, path: str) -> Node:
