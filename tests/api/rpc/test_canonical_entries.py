@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.rpc.grpc.request_decoding import REWRITTEN_FIELDS_MAX, decode_request
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.proto import rpc_pb2 as pb
@@ -15,6 +15,7 @@ from etcdpy.proto.lease_pb2 import LeaseInternalRequest
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proto.wire.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.proto.wire.protobuf import encode_field
+from etcdpy.proto.wire.rewriter import REWRITTEN_FIELDS_MAX
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
 from etcdpy.server.apply.requests import encode_request, kind_of

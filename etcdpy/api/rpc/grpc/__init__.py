@@ -1,1 +1,13 @@
-"""gRPC on top of the HTTP/2 engine: calls, routing, metadata, permissions, errors and call metrics."""
+"""gRPC on top of the HTTP/2 engine: what all services and transports share.
+
+router             finds the method for a path and runs the checks of every RPC
+call               one RPC: the interface between a service and its transport
+member_view        the interface of the member that services use
+request_headers    the method, metadata and timeout of a call
+message_reader     splits a request body into messages and decompresses them
+request_decoding   decodes requests, and re-encodes them in canonical form
+permissions        identifies the caller and checks reads and admin calls
+backpressure       queues RPCs under overload
+errors             the gRPC status and text of each exception
+call_metrics       the `grpc_server_*` metrics
+"""

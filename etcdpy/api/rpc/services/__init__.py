@@ -1,5 +1,16 @@
 """The gRPC services of etcd, one module each.
 
+    kv, watch, lease, cluster, maintenance, auth    etcd's core API
+    lock, election       built on KV, Lease and Watch through `internal_calls`
+    health               the standard gRPC health service
+    usage, overload      etcdpy's extensions: database usage and throttled clients
+    base                 response headers, proposals and their results
+    range_call           one Range RPC, with backpressure and the range cache
+    long_range           a Range that needs several steps
+    range_stream         one RangeStream RPC
+    range_compare_txn    a read-only Txn with range compares
+    paged_reads          reads and sends any large response in steps
+
 A method receives a call and the serialized request. It responds before it returns, or later from a callback.
 """
 
