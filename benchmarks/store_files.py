@@ -12,10 +12,11 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcdpy.proto.wire.key_values import encode_key_value
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, count_row
 from etcdpy.state.mvcc.key_index import encode_entry
-from etcdpy.state.mvcc.records import encode_key_value, encode_revision
+from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from tests.support.programs import reference_program

@@ -7,7 +7,7 @@ Both paths must give the same results; `tests/raft/test_raft_codec.py` compares 
 
 from typing import Final
 
-from etcdpy.proto.wire.protobuf import decode_varint
+from etcdpy.proto.wire.protobuf import decode_minimal
 
 from .messages import Entry, EntryType, Message, MessageType
 
@@ -39,7 +39,7 @@ def fast_decode_entry(data: bytes, position: int, end: int) -> Entry | None:
     try:
         while position < end:
             tag = data[position]
-            number, position = _decode_unsigned(data, position + 1)
+            number, position = decode_minimal(data, position + 1, False)
             if tag == _TYPE:
                 entry.type = ENTRY_TYPES[number]
             elif tag == _ENTRY_TERM:
@@ -64,7 +64,7 @@ def fast_decode_message(data: bytes) -> Message | None:
     try:
         while position < end:
             tag = data[position]
-            number, position = _decode_unsigned(data, position + 1)
+            number, position = decode_minimal(data, position + 1, False)
             if tag not in (_ENTRIES, _CONTEXT):
                 _set_number(message, tag, number)
                 continue
@@ -105,13 +105,3 @@ def _set_number(message: Message, tag: int, number: int) -> None:
         message.vote = number
     else:
         raise ValueError("another field")
-
-
-def _decode_unsigned(data: bytes, offset: int) -> tuple[int, int]:
-    """Return the uint64 at `offset` and the offset after it. The varint must be minimally encoded."""
-    if data[offset] < 128:
-        return data[offset], offset + 1
-    number, offset = decode_varint(data, offset)
-    if not data[offset - 1]:
-        raise ValueError("a varint that is longer than necessary")
-    return number if number >= 0 else number + (1 << 64), offset

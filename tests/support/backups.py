@@ -4,7 +4,8 @@ import io
 import random
 from functools import cache
 
-from etcdpy.state.mvcc.records import encode_key_value, encode_revision
+from etcdpy.proto.wire.key_values import encode_key_value
+from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.bolt import write_snapshot
 
 

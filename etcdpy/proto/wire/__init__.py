@@ -18,6 +18,7 @@ These codecs work on objects of a higher layer, so they stay beside them and use
     storage.wal.record                  WAL records, with their frames and CRC chain
     state.mvcc.watch_events             watch events
     state.mvcc.store                    recognizes the put that created a key
+    state.mvcc.record_import            builds index entries from the key-values of a snapshot
     server.apply.requests               the envelope of a log entry, with its user
     server.proposals                    request IDs
     api.rpc.services.paged_reads        a Txn response around ranges that are read in steps

@@ -12,6 +12,7 @@ START_GROUP: Final = 3
 END_GROUP: Final = 4
 FIXED_SIZES: Final = {1: 8, 5: 4}  # content bytes by wire type
 
+_NUMBER_BYTES_MAX: Final = 8  # a varint of up to this length always fits a positive int64
 _PAIR_BITS: Final = 14
 _PAIR: Final = 1 << _PAIR_BITS
 _PAIR_MASK: Final = _PAIR - 1
@@ -78,6 +79,22 @@ def decode_minimal(data: bytes, offset: int, is_signed: bool) -> tuple[int, int]
     if not data[offset - 1]:
         raise ValueError("a varint that is longer than necessary")
     return number if number >= 0 or is_signed else number + (1 << 64), offset
+
+
+def read_varint_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
+    """Read the varint field `tag`. Return its value and end, or an end past the data if it is absent."""
+    size = len(data)
+    if position < size and data[position] == tag:
+        number = shift = 0
+        position += 1
+        while position < size and shift < 7 * _NUMBER_BYTES_MAX:
+            byte = data[position]
+            position += 1
+            number |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return number, position
+            shift += 7
+    return 0, size + 1
 
 
 def field_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:

@@ -23,6 +23,7 @@ from collections.abc import Iterator
 from heapq import merge
 from typing import Final
 
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.compaction_hash import (
     CompactionHash,
     CompactionHashes,
@@ -40,7 +41,6 @@ from etcdpy.state.mvcc.records import (
     encode_main,
     encode_revision,
     is_tombstone,
-    key_of,
     main_of,
 )
 from etcdpy.storage.backend import Backend, Bucket

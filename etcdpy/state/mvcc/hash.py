@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
 from google_crc32c import extend
 
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, Row, entry_at
 from etcdpy.state.mvcc.record_pages import record_pages
-from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, is_tombstone, key_of, main_of
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, is_tombstone, main_of
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket, Reader
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 

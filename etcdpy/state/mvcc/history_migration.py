@@ -9,8 +9,9 @@ remaining rows. Migrating a million rows takes a few seconds.
 
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, depth_of, link
-from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, key_of
+from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:

@@ -25,7 +25,8 @@ from struct import Struct
 from typing import Final, Protocol
 
 from etcdpy.proto.wire.integers import read_u64
-from etcdpy.state.mvcc.records import REVISION_BYTES, encode_key_value, encode_main, main_of
+from etcdpy.proto.wire.key_values import encode_key_value
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import Backend, Bucket
 
 # An entry's length identifies its kind. A live entry whose depth differs from its version has DEPTH_BYTES

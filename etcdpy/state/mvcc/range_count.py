@@ -8,9 +8,10 @@ instead.
 
 from typing import Final
 
+from etcdpy.proto.wire.key_values import is_first_version, key_of
 from etcdpy.state.mvcc.index_scan import IndexScan
 from etcdpy.state.mvcc.key_counts import KeyCounts
-from etcdpy.state.mvcc.records import is_first_version, is_tombstone, key_of, main_of
+from etcdpy.state.mvcc.records import is_tombstone, main_of
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.reader import AFTER
 

@@ -15,12 +15,13 @@ the last is dropped. Second, `count` is the number of keys in the range, regardl
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
 from etcdpy.state.mvcc.key_index import KeyMeta, decode_meta, encode_without_value, live_entry_before
 from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
-from etcdpy.state.mvcc.records import encode_main, key_of
+from etcdpy.state.mvcc.records import encode_main
 from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values
 
 if TYPE_CHECKING:

@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.foundation.fsync import BackgroundSync
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.wire.protobuf import read_varint_field
 from etcdpy.state.mvcc.errors import CorruptStore
 from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, count_row
 from etcdpy.state.mvcc.key_index import (
@@ -51,7 +52,6 @@ _CREATE_REVISION: Final = 0x10
 _MOD_REVISION: Final = 0x18
 _VERSION: Final = 0x20
 _VALUE: Final = 0x2A
-_NUMBER_BYTES_MAX: Final = 8  # a varint of up to this length always fits a positive int64
 
 
 def _ignore(_steps: int) -> None:
@@ -161,12 +161,12 @@ def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
     """Fast path of `_add_record` for a put without a lease in etcd's encoding. Return False otherwise."""
     if len(revision) != REVISION_BYTES:
         return False
-    key_bytes, key_start = _read_field(data, 0, _KEY)
-    create_revision, position = _read_field(data, key_start + key_bytes, _CREATE_REVISION)
-    _, position = _read_field(data, position, _MOD_REVISION)
-    version, position = _read_field(data, position, _VERSION)
+    key_bytes, key_start = read_varint_field(data, 0, _KEY)
+    create_revision, position = read_varint_field(data, key_start + key_bytes, _CREATE_REVISION)
+    _, position = read_varint_field(data, position, _MOD_REVISION)
+    version, position = read_varint_field(data, position, _VERSION)
     if position < len(data):
-        value_bytes, position = _read_field(data, position, _VALUE)
+        value_bytes, position = read_varint_field(data, position, _VALUE)
         position += value_bytes
     if position != len(data) or not key_bytes:
         return False
@@ -177,22 +177,6 @@ def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
 
 def _escape(key: bytes) -> bytes:
     return key.replace(_ZERO, _ESCAPED_ZERO) if 0 in key else key
-
-
-def _read_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
-    """Read the varint field `tag`. Return its value and end, or an end past the data if it is absent."""
-    size = len(data)
-    if position < size and data[position] == tag:
-        number = shift = 0
-        position += 1
-        while position < size and shift < 7 * _NUMBER_BYTES_MAX:
-            byte = data[position]
-            position += 1
-            number |= (byte & 0x7F) << shift
-            if byte < 0x80:
-                return number, position
-            shift += 7
-    return 0, size + 1
 
 
 class _IndexBuilder:

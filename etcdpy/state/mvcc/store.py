@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.compaction import Compactor, ReadHold
 from etcdpy.state.mvcc.errors import Compacted, FutureRevision
@@ -34,16 +35,7 @@ from etcdpy.state.mvcc.range_cache import RangeCache
 from etcdpy.state.mvcc.range_count import PageCounts
 from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
 from etcdpy.state.mvcc.record_pages import record_pages
-from etcdpy.state.mvcc.records import (
-    DELETE,
-    PUT,
-    REVISION_BYTES,
-    Event,
-    encode_main,
-    is_tombstone,
-    key_of,
-    main_of,
-)
+from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, main_of
 from etcdpy.state.mvcc.txn import WriteTxn
 from etcdpy.state.mvcc.values import Values
 from etcdpy.storage.backend import Backend, Bucket

@@ -8,6 +8,7 @@ applier checks everything that can fail before it writes.
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     KeyMeta,
@@ -19,16 +20,7 @@ from etcdpy.state.mvcc.key_index import (
     link,
     move_attachment,
 )
-from etcdpy.state.mvcc.records import (
-    DELETE,
-    PUT,
-    REVISION_BYTES,
-    TOMBSTONE_MARK,
-    Event,
-    encode_deleted,
-    encode_key_value,
-    encode_revision,
-)
+from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, TOMBSTONE_MARK, Event, encode_revision
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.proto.wire.key_values import encode_deleted
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.state.mvcc.records import DELETE, encode_deleted
+from etcdpy.state.mvcc.records import DELETE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

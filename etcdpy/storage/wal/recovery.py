@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from etcdpy.proto import raft_pb2, wal_pb2
-from etcdpy.proto.wire.protobuf import decode_varint
+from etcdpy.proto.wire.entry_head import TAG_TYPE, read_entry_head
 from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord
 from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
 from etcdpy.storage.wal.segment import contiguous_end, list_segments
@@ -34,11 +34,6 @@ _METADATA: Final = RecordKind.METADATA
 _ENTRY: Final = RecordKind.ENTRY
 _STATE: Final = RecordKind.STATE
 _CONF_CHANGE: Final = int(raft_pb2.EntryConfChange)
-_TAG_TYPE: Final = 0x08
-_TAG_TERM: Final = 0x10
-_TAG_INDEX: Final = 0x18
-_TAG_DATA: Final = 0x22
-_TYPE_MAX: Final = 2
 
 # At one election per millisecond, reaching this term takes nine thousand years. A larger value indicates
 # corruption, such as a member id read from a record whose kind is damaged.
@@ -241,7 +236,7 @@ class Recovery:
         """Decode an entry with protobuf, as a fallback for `read_entry_head`. Return the same tuple."""
         entry = _decode(raft_pb2.Entry, self._path, self._offset, body)
         # A normal entry may omit its type. Protobuf also treats an unknown type as omitted.
-        if body[:1] == bytes((_TAG_TYPE,)) and not entry.HasField("Type"):
+        if body[:1] == bytes((TAG_TYPE,)) and not entry.HasField("Type"):
             raise self._corrupt(f"not a raft entry: index {entry.Index}, term {entry.Term}")
         return entry.Type, entry.Term, entry.Index, len(entry.Data)
 
@@ -269,33 +264,6 @@ class Recovery:
             self._terms.clear()
             self.encoded.clear()
             self._term_at_snapshot = record.term
-
-
-def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
-    """Return an entry's type, term, index and data length, or None if protobuf has to decode it.
-
-    A log can have a hundred thousand entries before the snapshot at which it is opened. Only their indexes
-    matter, but protobuf would decode them in full. This function handles only the form that etcd writes:
-    type, term, index and data in that order, omitting empty data and (since 3.7) the type of a normal entry.
-    """
-    try:
-        kind, offset = (body[1], 2) if body[0] == _TAG_TYPE else (0, 0)
-        if kind > _TYPE_MAX or body[offset] != _TAG_TERM:
-            return None
-        term, offset = decode_varint(body, offset + 1)
-        if body[offset] != _TAG_INDEX:
-            return None
-        index, offset = decode_varint(body, offset + 1)
-        data_bytes = 0
-        if offset != len(body):
-            if body[offset] != _TAG_DATA:
-                return None
-            data_bytes, offset = decode_varint(body, offset + 1)
-    except (ValueError, IndexError):
-        return None
-    if min(term, index, data_bytes) < 0 or offset + data_bytes != len(body):
-        return None  # a number of 2**63 or more, or extra fields after the data
-    return kind, term, index, data_bytes
 
 
 def _decode(kind: type[_Message], path: Path, offset: int, body: bytes) -> _Message:

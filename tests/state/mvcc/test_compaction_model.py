@@ -9,19 +9,13 @@ from typing import TYPE_CHECKING
 import pytest
 from google_crc32c import extend
 
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import Compacted, HashKV, Store
 from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
 from etcdpy.state.mvcc.key_index import forget
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES
-from etcdpy.state.mvcc.records import (
-    REVISION_BYTES,
-    encode_main,
-    encode_revision,
-    is_tombstone,
-    key_of,
-    main_of,
-)
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, encode_revision, is_tombstone, main_of
 from etcdpy.storage.backend import Backend, Bucket
 from tests.support.groups import sized
 

@@ -13,9 +13,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import Store, history_migration
 from etcdpy.state.mvcc.key_index import depth_of, entry_at
-from etcdpy.state.mvcc.records import REVISION_BYTES, key_of, main_of
+from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
 from etcdpy.storage.backend import Backend, Bucket
 from tests.support.store_rows import comparable, plain_entry
 

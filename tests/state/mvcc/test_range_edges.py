@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import FutureRevision, KeyMeta
-from etcdpy.state.mvcc.records import key_of
 from etcdpy.state.mvcc.values import Values
 from tests.api.rpc.fakes import read_range
 

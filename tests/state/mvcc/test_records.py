@@ -5,8 +5,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value, key_of
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.state.mvcc.records import encode_deleted, encode_key_value, key_of
 from tests.support.groups import examples
 
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)

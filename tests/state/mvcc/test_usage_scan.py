@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from etcdpy.proto.usage_pb2 import UsageRequest
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import Store
-from etcdpy.state.mvcc.records import key_of
 from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import Backend, Bucket

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdpy.proto import raft_pb2
-from etcdpy.storage.wal.recovery import read_entry_head
+from etcdpy.proto.wire.entry_head import read_entry_head
 
 NUMBERS = st.one_of(st.integers(0, 300), st.integers(0, (1 << 64) - 1))
 

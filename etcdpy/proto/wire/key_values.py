@@ -1,0 +1,53 @@
+"""Encodes and reads `mvccpb.KeyValue`, because message objects would cost more than the rest of a put.
+
+The same bytes are stored, sent to clients and hashed by `HashKV`, so they must match exactly what every other
+member writes.
+"""
+
+from typing import Final
+
+from etcdpy.proto.wire.protobuf import decode_varint, encode_varint
+
+_KEY_TAG: Final = 0x0A
+_VERSION_TAG: Final = 0x20
+_FIRST_VERSION: Final = b"\x20\x01"
+
+
+def encode_key_value(
+    key: bytes, create_revision: int, mod_revision: int, version: int, value: bytes, lease: int = 0
+) -> bytes:
+    """Encode the KeyValue of a live key, whose revisions and version are never zero."""
+    created = encode_varint(create_revision)
+    modified = created if mod_revision == create_revision else encode_varint(mod_revision)
+    numbers = b"\x10%b\x18%b\x20%b" % (created, modified, encode_varint(version))
+    value_prefix = b"*" + encode_varint(len(value)) if value else b""
+    lease_field = b"0" + encode_varint(lease) if lease else b""
+    return b"\n%b%b%b%b%b%b" % (encode_varint(len(key)), key, numbers, value_prefix, value, lease_field)
+
+
+def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:
+    """Encode the KeyValue of a deletion: only the key for storage, plus `mod_revision` for watchers."""
+    data = b"\n%b%b" % (encode_varint(len(key)), key)
+    return data + b"\x18" + encode_varint(mod_revision) if mod_revision else data
+
+
+def key_of(data: bytes) -> bytes:
+    """Return the key of a stored KeyValue.
+
+    Return b"" for the empty record that a restore writes to bump the revision.
+    """
+    if not data or data[0] != _KEY_TAG:
+        return b""
+    length, start = data[1], 2
+    if length > 127:
+        length, start = decode_varint(data, 1)
+    return data[start : start + length]
+
+
+def is_first_version(data: bytes) -> bool:
+    """Whether a stored KeyValue has version 1, which means that its put created the key."""
+    length, position = decode_varint(data, 1)
+    position += length
+    while position < len(data) and data[position] < _VERSION_TAG:  # skip the two revision fields
+        position = decode_varint(data, position + 1)[1]
+    return data.startswith(_FIRST_VERSION, position)
