@@ -25,13 +25,9 @@ from .fast_decoding import ENTRY_TYPES, MESSAGE_TYPES, fast_decode_entry, fast_d
 from .messages import (
     FORWARDED_TYPES,
     ConfChange,
-    ConfChangeSingle,
-    ConfChangeTransition,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
-    EntryType,
     HardState,
     Message,
     MessageType,
@@ -126,10 +122,7 @@ def _encode_term_and_vote(term: int, vote: int) -> bytes:
 def encode_conf_state(state: ConfState) -> bytes:
     parts = [b"\x08" + encode_varint(id_) for id_ in state.voters]
     parts += [b"\x10" + encode_varint(id_) for id_ in state.learners]
-    parts += [b"\x18" + encode_varint(id_) for id_ in state.voters_outgoing]
-    parts += [b"\x20" + encode_varint(id_) for id_ in state.learners_next]
-    parts.append(b"\x28%c" % state.auto_leave)
-    return b"".join(parts)
+    return b"".join(parts) + b"\x28\x00"  # etcd always writes `auto_leave`
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
@@ -142,22 +135,13 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
     return data + encode_field(b"\x12", metadata)
 
 
-def encode_conf_change(change: ConfChange | ConfChangeV2) -> bytes:
-    if isinstance(change, ConfChange):
-        head = b"\x08%b\x10%b\x18%b" % (
-            encode_varint(change.id),
-            encode_varint(change.type),
-            encode_varint(change.node_id),
-        )
-        return head + (encode_field(b"\x22", change.context) if change.context else b"")
-    parts = [b"\x08" + encode_varint(change.transition)]
-    parts += [
-        encode_field(b"\x12", b"\x08%b\x10%b" % (encode_varint(single.type), encode_varint(single.node_id)))
-        for single in change.changes
-    ]
-    if change.context:
-        parts.append(encode_field(b"\x1a", change.context))
-    return b"".join(parts)
+def encode_conf_change(change: ConfChange) -> bytes:
+    head = b"\x08%b\x10%b\x18%b" % (
+        encode_varint(change.id),
+        encode_varint(change.type),
+        encode_varint(change.node_id),
+    )
+    return head + (encode_field(b"\x22", change.context) if change.context else b"")
 
 
 # ---- decoding
@@ -183,15 +167,6 @@ def decode_message(data: bytes) -> Message:
     return message
 
 
-def decode_hard_state(data: bytes) -> HardState:
-    parsed = _parse(raft_pb2.HardState.FromString, data)
-    return HardState(parsed.term, parsed.vote, parsed.commit)
-
-
-def decode_conf_state(data: bytes) -> ConfState:
-    return conf_state_from_pb(_parse(raft_pb2.ConfState.FromString, data))
-
-
 def decode_snapshot(data: bytes) -> Snapshot:
     return snapshot_from_pb(_parse(raft_pb2.Snapshot.FromString, data))
 
@@ -202,37 +177,12 @@ def decode_conf_change(data: bytes) -> ConfChange:
     return ConfChange(ConfChangeType(parsed.type), parsed.node_id, parsed.context, parsed.id)
 
 
-def decode_conf_change_v2(data: bytes) -> ConfChangeV2:
-    parsed = _parse(raft_pb2.ConfChangeV2.FromString, data)
-    _refuse_unknown(parsed, 1)
-    for one in parsed.changes:
-        _refuse_unknown(one, 1)
-    changes = [ConfChangeSingle(ConfChangeType(one.type), one.node_id) for one in parsed.changes]
-    return ConfChangeV2(changes, ConfChangeTransition(parsed.transition), parsed.context)
-
-
-def conf_change_of(entry: Entry) -> ConfChange | ConfChangeV2:
-    """Decode the change in a configuration entry."""
-    assert entry.type is not EntryType.NORMAL, entry
-    return (decode_conf_change if entry.type is EntryType.CONF_CHANGE else decode_conf_change_v2)(entry.data)
-
-
-def conf_state_from_pb(parsed: raft_pb2.ConfState) -> ConfState:
-    state = ConfState(
-        list(parsed.voters),
-        list(parsed.learners),
-        list(parsed.voters_outgoing),
-        list(parsed.learners_next),
-        parsed.auto_leave,
-    )
-    voters, outgoing = set(state.voters), set(state.voters_outgoing)
-    if (
-        not (voters | outgoing).isdisjoint(state.learners)
-        or not set(state.learners_next) <= outgoing - voters
-    ):
+def _conf_state(parsed: raft_pb2.ConfState) -> ConfState:
+    if parsed.voters_outgoing or parsed.learners_next or parsed.auto_leave:
+        raise MalformedMessage("the snapshot has a joint configuration, which is not supported")
+    state = ConfState(list(parsed.voters), list(parsed.learners))
+    if not set(state.voters).isdisjoint(state.learners):
         raise MalformedMessage(f"a member is both voter and learner: {state}")
-    if (state.auto_leave or outgoing) and not (voters and outgoing):
-        raise MalformedMessage(f"incomplete joint configuration: {state}")
     return state
 
 
@@ -240,7 +190,7 @@ def snapshot_from_pb(parsed: raft_pb2.Snapshot) -> Snapshot:
     metadata = parsed.metadata
     if metadata.index >= NUMBER_MAX or metadata.term >= NUMBER_MAX:
         raise MalformedMessage(f"snapshot index {metadata.index} or term {metadata.term} out of range")
-    return Snapshot(metadata.index, metadata.term, conf_state_from_pb(metadata.conf_state), parsed.data)
+    return Snapshot(metadata.index, metadata.term, _conf_state(metadata.conf_state), parsed.data)
 
 
 def _parse(parse: Callable[[bytes], _Parsed], data: bytes) -> _Parsed:
@@ -260,6 +210,8 @@ def _refuse_unknown(parsed: PbMessage, number: int) -> None:
 def _entry(parsed: raft_pb2.Entry) -> Entry:
     if not parsed.HasField("Type"):  # a normal entry from etcd 3.7, or an unknown entry type
         _refuse_unknown(parsed, 1)
+    elif parsed.Type == raft_pb2.EntryConfChangeV2:
+        raise MalformedMessage(f"entry {parsed.Index} is a ConfChangeV2; joint consensus is not supported")
     return Entry(parsed.Term, parsed.Index, ENTRY_TYPES[parsed.Type], parsed.Data)
 
 

@@ -22,9 +22,7 @@ class Config:
     check_quorum: bool = True
     message_bytes_max: int = MIB  # entry bytes per append message; a larger entry is sent alone
     inflight_messages_max: int = 512  # unacknowledged append messages per follower
-    inflight_bytes_max: int = 0  # unacknowledged entry bytes per follower; 0 means no limit
     committed_bytes_max: int = MIB  # committed entry bytes per Ready; bounds the time of an apply step
-    uncommitted_bytes_max: int = 0  # uncommitted proposal bytes on a leader; 0 means no limit
     has_compacted_entries: bool = False  # the caller can supply compacted entries for lagging followers
     trace: Callable[[str, Mapping[str, object]], None] | None = None  # called with each event and its fields
 

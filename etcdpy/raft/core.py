@@ -31,7 +31,7 @@ from .messages import (
     Snapshot,
 )
 from .read_only import ReadQueue
-from .tracker import Inflights, ProgressTracker
+from .tracker import ProgressTracker
 
 _VOTE_REQUESTS: Final = frozenset({MessageType.VOTE, MessageType.PRE_VOTE})
 _WITHOUT_TERM: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX})
@@ -83,7 +83,6 @@ class Core:
         self.has_sent_timeout_now = False
         self.transfer_elapsed = 0  # a separate timer, so that transfers do not postpone CheckQuorum
         self.pending_conf_index = 0  # until this index is applied, configuration changes are refused
-        self.uncommitted_bytes = 0
         self.lagging: list[int] = []  # followers that need compacted entries from the caller
         self.reads = ReadQueue()
         self.postponed_reads: list[Message] = []  # reads received before this term's first commit
@@ -231,7 +230,6 @@ class Core:
         self.transferee = 0
         self.has_sent_timeout_now = False
         self.pending_conf_index = 0
-        self.uncommitted_bytes = 0
         self.lagging.clear()
         self.reads.clear()
         self.postponed_reads.clear()
@@ -246,7 +244,7 @@ class Core:
     @property
     def is_promotable(self) -> bool:
         """Whether this member may campaign: it is a voter and has no unsaved snapshot from a leader."""
-        return self.tracker.is_voter(self.id) and self.log.pending_snapshot is None
+        return self.id in self.tracker.voters and self.log.pending_snapshot is None
 
     def switch_configuration(self, tracker: ProgressTracker) -> None:
         """Install the configuration that results from an applied change."""
@@ -257,10 +255,7 @@ class Core:
 
     def restore_configuration(self, conf_state: ConfState) -> None:
         """Install a stored configuration, at startup or after a snapshot has replaced the log."""
-        self.tracker = ProgressTracker.from_conf_state(self._new_inflights, conf_state, self.log.last_index)
-
-    def _new_inflights(self) -> Inflights:
-        return Inflights(self.config.inflight_messages_max, self.config.inflight_bytes_max)
+        self.tracker = ProgressTracker(conf_state, self.log.last_index, self.config.inflight_messages_max)
 
     def trace(self, event: str, **facts: object) -> None:
         """Report an event to `Config.trace`."""

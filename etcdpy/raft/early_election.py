@@ -73,7 +73,7 @@ def take_turn(core: Core) -> bool:
     early = core.early
     if not early.is_leader_gone:
         return False
-    followers = [id_ for id_ in core.tracker.all_voters() if id_ != core.leader]
+    followers = [id_ for id_ in sorted(core.tracker.voters) if id_ != core.leader]
     early.turn += 1
     if early.yield_ticks:
         early.yield_ticks -= 1

@@ -6,7 +6,7 @@ class RaftError(Exception):
 
 
 class ProposalDropped(RaftError):
-    """A proposal was rejected: no leader, a leadership transfer, or too many uncommitted bytes."""
+    """A proposal was rejected: no leader, a removed leader, or a leadership transfer."""
 
 
 class MalformedMessage(RaftError):

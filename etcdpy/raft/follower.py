@@ -63,7 +63,7 @@ def _restore(core: Core, message: Message) -> bool:
     state = snapshot.conf_state
     if snapshot.index <= log.committed:
         return False
-    if not any(core.id in ids for ids in (state.voters, state.learners, state.voters_outgoing)):
+    if core.id not in state.voters and core.id not in state.learners:
         return False
     if log.term_at(snapshot.index) == snapshot.term:
         log.commit_to(snapshot.index)  # keep the log, which already has the snapshot's entries

@@ -9,17 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from . import codec
-from .confchange import as_v2, change_configuration
+from .confchange import change_configuration
 from .errors import IllegalConfChange, ProposalDropped
-from .messages import (
-    ConfChangeV2,
-    Entry,
-    EntryType,
-    Message,
-    MessageType,
-    ReadState,
-    Role,
-)
+from .messages import ConfChange, Entry, EntryType, Message, MessageType, ReadState, Role
 from .tracker import Progress, ProgressState
 
 if TYPE_CHECKING:
@@ -40,7 +32,7 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
     Raises:
         ProposalDropped: the leader cannot accept proposals now.
     """
-    _check_proposal(core, datas)
+    _check_proposal(core)
     term, normal = core.term, EntryType.NORMAL
     core.log.append(
         [Entry(term, index, normal, data) for index, data in enumerate(datas, core.log.last_index + 1)]
@@ -51,15 +43,18 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
 def _handle_propose(core: Core, message: Message) -> None:
     """Append proposals forwarded by a follower, and this member's own configuration changes."""
     # Decode all configuration changes first, so that a malformed one raises before any state changes.
-    changes = [None if one.type is EntryType.NORMAL else codec.conf_change_of(one) for one in message.entries]
-    _check_proposal(core, [one.data for one in message.entries])
+    changes = [
+        None if one.type is EntryType.NORMAL else codec.decode_conf_change(one.data)
+        for one in message.entries
+    ]
+    _check_proposal(core)
     entries = []
     for index, (proposed, change) in enumerate(
         zip(message.entries, changes, strict=True), core.log.last_index + 1
     ):
         type_, data = proposed.type, proposed.data
         if change is not None:
-            refusal = _conf_change_refusal(core, as_v2(change))
+            refusal = _conf_change_refusal(core, change)
             if refusal:
                 # As in etcd, a rejected configuration change is replaced with a no-op entry.
                 core.trace("refused_conf_change", reason=refusal)
@@ -71,45 +66,23 @@ def _handle_propose(core: Core, message: Message) -> None:
     broadcast_append(core)
 
 
-def _check_proposal(core: Core, datas: Sequence[bytes]) -> None:
-    """Count the proposals' bytes as uncommitted, or raise `ProposalDropped` if they cannot be accepted."""
+def _check_proposal(core: Core) -> None:
+    """Raise `ProposalDropped` if the leader cannot accept proposals now."""
     if core.id not in core.tracker.progress_by_id:
         raise ProposalDropped("this leader was removed from the configuration")
     if core.transferee != 0:
         raise ProposalDropped(f"leadership is being transferred to {core.transferee:x}")
-    bytes_max = core.config.uncommitted_bytes_max
-    if bytes_max:
-        size = sum(map(len, datas))
-        # The limit does not apply to empty proposals, or while nothing is uncommitted.
-        if core.uncommitted_bytes > 0 and size > 0 and core.uncommitted_bytes + size > bytes_max:
-            raise ProposalDropped(f"{core.uncommitted_bytes} bytes are not committed yet")
-        core.uncommitted_bytes += size
 
 
-def _conf_change_refusal(core: Core, change: ConfChangeV2) -> str:
+def _conf_change_refusal(core: Core, change: ConfChange) -> str:
     """Return why the change may not be appended now, or an empty string."""
-    leaves_joint = not change.changes
     if core.pending_conf_index > core.log.applied:
         return f"the change at {core.pending_conf_index} may not be applied yet ({core.log.applied} is)"
-    if core.tracker.is_joint != leaves_joint:
-        return "the configuration is joint" if core.tracker.is_joint else "the configuration is not joint"
     try:
         change_configuration(core.tracker, change, core.log.last_index)
     except IllegalConfChange as error:
         return str(error)
     return ""
-
-
-def maybe_leave_joint(core: Core) -> None:
-    """Propose leaving an `auto_leave` joint configuration, once that configuration is applied."""
-    if (
-        core.tracker.auto_leave
-        and core.log.applied >= core.pending_conf_index
-        and core.transferee == 0
-        and core.id in core.tracker.progress_by_id
-    ):
-        core.trace("leaving_joint")
-        _handle_propose(core, Message(MessageType.PROP, entries=[Entry(0, 0, EntryType.CONF_CHANGE_V2)]))
 
 
 # ---- commitment
@@ -141,7 +114,7 @@ def configuration_changed(core: Core) -> None:
         for id_, progress in core.tracker.progress_by_id.items():
             if id_ != core.id:
                 maybe_send_append(core, id_, progress, allow_empty=False)
-    if core.transferee and not core.tracker.is_voter(core.transferee):
+    if core.transferee and core.transferee not in core.tracker.voters:
         core.transferee = 0
 
 
@@ -199,8 +172,7 @@ def _send_append(core: Core, to: int, progress: Progress, previous_term: int, en
             commit=log.committed,
         )
     )
-    size = sum(len(entry.data) for entry in entries) if core.config.inflight_bytes_max else 0
-    progress.sent_entries(len(entries), size)
+    progress.sent_entries(len(entries))
     progress.sent_commit = log.committed
 
 

@@ -14,11 +14,10 @@ from typing import Final
 
 
 class EntryType(IntEnum):
-    """Type of a log entry. The values match raftpb."""
+    """Type of a log entry. The values match raftpb, whose `EntryConfChangeV2` is refused by `codec`."""
 
     NORMAL = 0
     CONF_CHANGE = 1
-    CONF_CHANGE_V2 = 2
 
 
 class MessageType(IntEnum):
@@ -66,14 +65,6 @@ class ConfChangeType(IntEnum):
     REMOVE_NODE = 1
     UPDATE_NODE = 2
     ADD_LEARNER_NODE = 3
-
-
-class ConfChangeTransition(IntEnum):
-    """Whether a change uses a joint configuration, and whether Raft leaves it automatically."""
-
-    AUTO = 0  # use a joint configuration only if needed, and leave it automatically
-    JOINT_IMPLICIT = 1  # always use a joint configuration, and leave it automatically
-    JOINT_EXPLICIT = 2  # always use a joint configuration; another change must leave it
 
 
 LOCAL_TYPES: Final = frozenset(
@@ -168,13 +159,10 @@ class SoftState:
 
 @dataclass(slots=True)
 class ConfState:
-    """Cluster configuration, with ids in ascending order. The last three fields are for joint consensus."""
+    """Cluster configuration, with ids in ascending order."""
 
     voters: list[int] = field(default_factory=list)
     learners: list[int] = field(default_factory=list)
-    voters_outgoing: list[int] = field(default_factory=list)
-    learners_next: list[int] = field(default_factory=list)
-    auto_leave: bool = False
 
 
 @dataclass(slots=True)
@@ -244,23 +232,6 @@ class ConfChange:
     node_id: int = 0
     context: bytes = b""
     id: int = 0
-
-
-@dataclass(slots=True)
-class ConfChangeSingle:
-    """One step of a `ConfChangeV2`."""
-
-    type: ConfChangeType
-    node_id: int
-
-
-@dataclass(slots=True)
-class ConfChangeV2:
-    """A batch of membership changes, joint if needed. An empty batch leaves the joint configuration."""
-
-    changes: list[ConfChangeSingle] = field(default_factory=list)
-    transition: ConfChangeTransition = ConfChangeTransition.AUTO
-    context: bytes = b""
 
 
 @dataclass(slots=True, init=False)

@@ -21,7 +21,6 @@ from .messages import (
     LOCAL_TYPES,
     RESPONSE_TYPES,
     ConfChange,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -139,10 +138,9 @@ class RawNode:
         else:
             self._propose([Entry(0, 0, EntryType.NORMAL, data) for data in datas])
 
-    def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> None:
+    def propose_conf_change(self, change: ConfChange) -> None:
         """Propose a configuration change. A leader that rejects it appends a no-op entry instead."""
-        type_ = EntryType.CONF_CHANGE if isinstance(change, ConfChange) else EntryType.CONF_CHANGE_V2
-        self._propose([Entry(0, 0, type_, codec.encode_conf_change(change))])
+        self._propose([Entry(0, 0, EntryType.CONF_CHANGE, codec.encode_conf_change(change))])
 
     def _propose(self, entries: list[Entry]) -> None:
         core = self._core
@@ -150,7 +148,7 @@ class RawNode:
             raise ProposalDropped(f"no leader in term {core.term}")
         core.step(Message(MessageType.PROP, from_=core.id, entries=entries))
 
-    def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
+    def apply_conf_change(self, change: ConfChange) -> ConfState:
         """Apply a committed configuration change and return the new configuration.
 
         Call this when its entry is applied. A change with node id 0 has no effect.
@@ -266,10 +264,6 @@ class RawNode:
             applied = ready.committed_entries[-1].index if ready.committed_entries else 0
         if applied > log.applied:
             log.applied_to(applied)
-        if ready.committed_entries and core.config.uncommitted_bytes_max:
-            # Clamp at zero, because entries from earlier leaders were never counted.
-            size = sum(len(entry.data) for entry in ready.committed_entries)
-            core.uncommitted_bytes = max(core.uncommitted_bytes - size, 0)
         for vote in self._outstanding_votes:
             core.step(vote)
         self._outstanding_votes = []
@@ -277,15 +271,10 @@ class RawNode:
             own = core.tracker.progress_by_id.get(core.id)
             if own is not None and own.maybe_update(log.stable) and leader.maybe_commit(core):
                 leader.broadcast_append(core)
-            if core.tracker.auto_leave:
-                leader.maybe_leave_joint(core)
 
     def applied_to(self, index: int) -> None:
         """Report that the committed entries up to `index` were applied."""
-        core = self._core
-        core.log.applied_to(index)
-        if core.role is Role.LEADER and core.tracker.auto_leave:
-            leader.maybe_leave_joint(core)
+        self._core.log.applied_to(index)
 
     # ---- snapshots and compaction
 

@@ -1,18 +1,10 @@
-"""The members of the Raft configuration: voters and learners, replication progress, and quorum rules.
-
-A configuration has one set of voters, or two while it is joint. A joint configuration needs a majority in
-both (Raft thesis 4.3). An empty set always counts as a majority, so an unused second set has no effect.
-"""
+"""The members of the Raft configuration: voters and learners, replication progress, and quorum rules."""
 
 from collections import deque
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping
 from enum import IntEnum
-from typing import Final
 
 from .messages import ConfState
-
-UNBOUNDED: Final = 1 << 64
-"""Commit index of an empty voter set, which imposes no limit."""
 
 
 class VoteResult(IntEnum):
@@ -34,135 +26,73 @@ class ProgressState(IntEnum):
 class ProgressTracker:
     """The configuration, with the replication progress of each member.
 
-    In a joint configuration, `voters_outgoing` holds the old voters. A voter that is being demoted to a
-    learner stays in `learners_next` until the joint configuration ends, because it still votes in the old
-    set. To change the configuration, use `confchange.change_configuration`, which returns a copy.
+    To change the configuration, use `confchange.change_configuration`, which returns a copy.
     """
 
-    __slots__ = (
-        "auto_leave",
-        "learners",
-        "learners_next",
-        "new_inflights",
-        "progress_by_id",
-        "voters",
-        "voters_outgoing",
-    )
+    __slots__ = ("_inflight_messages_max", "learners", "progress_by_id", "voters")
 
-    def __init__(self, new_inflights: "Callable[[], Inflights]") -> None:
-        self.new_inflights = new_inflights
-        self.voters: set[int] = set()
-        self.voters_outgoing: set[int] = set()
-        self.learners: set[int] = set()
-        self.learners_next: set[int] = set()
-        self.auto_leave = False
+    def __init__(self, state: ConfState, last_index: int, inflight_messages_max: int) -> None:
+        """Start from a stored configuration, with every member in the probe state."""
+        self._inflight_messages_max = inflight_messages_max
+        self.voters = set(state.voters)
+        self.learners = set(state.learners)
         self.progress_by_id: dict[int, Progress] = {}  # in ascending order of id
-
-    @classmethod
-    def from_conf_state(
-        cls, new_inflights: "Callable[[], Inflights]", state: ConfState, last_index: int
-    ) -> "ProgressTracker":
-        """Create a tracker from a stored configuration, with every member in the probe state."""
-        tracker = cls(new_inflights)
-        tracker.voters.update(state.voters)
-        tracker.voters_outgoing.update(state.voters_outgoing)
-        tracker.learners.update(state.learners)
-        tracker.learners_next.update(state.learners_next)
-        tracker.auto_leave = state.auto_leave
-        for id_ in sorted({*state.voters, *state.voters_outgoing, *state.learners}):
-            tracker.add_progress(id_, last_index)
-        tracker.check_invariants()
-        return tracker
-
-    @property
-    def is_joint(self) -> bool:
-        return bool(self.voters_outgoing)
-
-    def is_voter(self, id_: int) -> bool:
-        return id_ in self.voters or id_ in self.voters_outgoing
+        for id_ in sorted(self.voters | self.learners):
+            self.add_progress(id_, last_index)
+        self.check_invariants()
 
     def is_only_voter(self, id_: int) -> bool:
-        return len(self.voters) == 1 and id_ in self.voters and not self.voters_outgoing
-
-    def all_voters(self) -> list[int]:
-        return sorted(self.voters | self.voters_outgoing)
+        return len(self.voters) == 1 and id_ in self.voters
 
     def committed_index(self) -> int:
         """Return the highest index that is replicated on a quorum."""
         progress_by_id = self.progress_by_id
-        index = majority_index([progress_by_id[id_].match for id_ in self.voters])
-        if self.voters_outgoing:
-            outgoing = majority_index([progress_by_id[id_].match for id_ in self.voters_outgoing])
-            index = min(index, outgoing)
-        return index
+        return majority_index([progress_by_id[id_].match for id_ in self.voters])
 
     def echoed_round(self) -> int:
         """Return the latest heartbeat round that a quorum has echoed."""
         progress_by_id = self.progress_by_id
-        number = majority_index([progress_by_id[id_].echoed_round for id_ in self.voters])
-        if self.voters_outgoing:
-            outgoing = majority_index([progress_by_id[id_].echoed_round for id_ in self.voters_outgoing])
-            number = min(number, outgoing)
-        return number
+        return majority_index([progress_by_id[id_].echoed_round for id_ in self.voters])
 
     def vote_result(self, votes: Mapping[int, bool]) -> VoteResult:
-        """Tally the votes. A joint configuration needs a majority in both voter sets."""
-        results = (majority_vote(self.voters, votes), majority_vote(self.voters_outgoing, votes))
-        if VoteResult.LOST in results:
-            return VoteResult.LOST
-        return VoteResult.PENDING if VoteResult.PENDING in results else VoteResult.WON
+        """Tally the votes. The result is pending while the missing votes can still change it."""
+        needed = len(self.voters) // 2 + 1
+        granted = sum(1 for voter in self.voters if votes.get(voter, False))
+        if granted >= needed:
+            return VoteResult.WON
+        missing = sum(1 for voter in self.voters if voter not in votes)
+        return VoteResult.PENDING if granted + missing >= needed else VoteResult.LOST
 
     def is_quorum_active(self) -> bool:
         active = {id_: progress.is_active for id_, progress in self.progress_by_id.items()}
         return self.vote_result(active) is VoteResult.WON
 
     def conf_state(self) -> ConfState:
-        return ConfState(
-            sorted(self.voters),
-            sorted(self.learners),
-            sorted(self.voters_outgoing),
-            sorted(self.learners_next),
-            self.auto_leave,
-        )
+        return ConfState(sorted(self.voters), sorted(self.learners))
 
     def copy(self) -> "ProgressTracker":
         """Copy the configuration. Both copies share the `Progress` objects."""
-        copy = ProgressTracker(self.new_inflights)
-        copy.voters = set(self.voters)
-        copy.voters_outgoing = set(self.voters_outgoing)
-        copy.learners = set(self.learners)
-        copy.learners_next = set(self.learners_next)
-        copy.auto_leave = self.auto_leave
+        copy = ProgressTracker(self.conf_state(), 0, self._inflight_messages_max)
         copy.progress_by_id = dict(self.progress_by_id)
         return copy
 
     def add_progress(self, id_: int, last_index: int) -> None:
         # A new member counts as active. Otherwise CheckQuorum could depose the leader before the member has
         # had time to respond.
-        self.progress_by_id[id_] = Progress(max(last_index, 1), self.new_inflights(), is_active=True)
+        inflights = Inflights(self._inflight_messages_max)
+        self.progress_by_id[id_] = Progress(max(last_index, 1), inflights, is_active=True)
 
     def check_invariants(self) -> None:
-        members = self.voters | self.voters_outgoing | self.learners
-        assert set(self.progress_by_id) == members, (sorted(self.progress_by_id), sorted(members))
-        assert self.learners.isdisjoint(self.voters | self.voters_outgoing), self.conf_state()
-        assert self.learners_next <= self.voters_outgoing - self.voters, self.conf_state()
-        assert self.is_joint or not self.auto_leave, self.conf_state()
+        assert set(self.progress_by_id) == self.voters | self.learners, (
+            list(self.progress_by_id),
+            self.conf_state(),
+        )
+        assert self.learners.isdisjoint(self.voters), self.conf_state()
 
 
 def majority_index(matches: list[int]) -> int:
     """Return the highest index that a majority has reached. `matches` has one index for each voter."""
-    if not matches:
-        return UNBOUNDED
     return sorted(matches)[(len(matches) - 1) // 2]
-
-
-def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    needed = len(voters) // 2 + 1 if voters else 0
-    granted = sum(1 for voter in voters if votes.get(voter, False))
-    if granted >= needed:
-        return VoteResult.WON
-    missing = sum(1 for voter in voters if voter not in votes)
-    return VoteResult.PENDING if granted + missing >= needed else VoteResult.LOST
 
 
 class Progress:
@@ -237,7 +167,7 @@ class Progress:
         self.become_probe()
         self.is_flow_paused = True
 
-    def sent_entries(self, count: int, size: int) -> None:
+    def sent_entries(self, count: int) -> None:
         """Account for an append message with `count` entries."""
         assert self.state is not ProgressState.SNAPSHOT, self.next
         if count == 0:
@@ -246,7 +176,7 @@ class Progress:
             self.is_flow_paused = True
             return
         self.next += count
-        self.inflights.add(self.next - 1, size)
+        self.inflights.add(self.next - 1)
         self.is_flow_paused = self.inflights.is_full
 
     def maybe_update(self, index: int) -> bool:
@@ -286,35 +216,31 @@ class Progress:
 
 
 class Inflights:
-    """Sliding window of unacknowledged append messages, with the last index and size of each."""
+    """Sliding window of unacknowledged append messages, with the last index of each."""
 
-    __slots__ = ("_bytes", "_bytes_max", "_messages", "_messages_max")
+    __slots__ = ("_last_indexes", "_messages_max")
 
-    def __init__(self, messages_max: int, bytes_max: int) -> None:
-        self._messages: deque[tuple[int, int]] = deque()
-        self._bytes = 0
+    def __init__(self, messages_max: int) -> None:
+        self._last_indexes: deque[int] = deque()
         self._messages_max = messages_max
-        self._bytes_max = bytes_max
 
     def __len__(self) -> int:
-        return len(self._messages)
+        return len(self._last_indexes)
 
     @property
     def is_full(self) -> bool:
-        """Whether the message or byte limit is reached. The last message may overshoot the byte limit."""
-        return len(self._messages) >= self._messages_max or (0 < self._bytes_max <= self._bytes)
+        return len(self._last_indexes) >= self._messages_max
 
-    def add(self, last_index: int, size: int) -> None:
-        assert not self._messages or self._messages[-1][0] < last_index, (self._messages[-1], last_index)
-        self._messages.append((last_index, size))
-        self._bytes += size
+    def add(self, last_index: int) -> None:
+        indexes = self._last_indexes
+        assert not indexes or indexes[-1] < last_index, (indexes[-1], last_index)
+        indexes.append(last_index)
 
     def free_to(self, index: int) -> None:
         """Remove the messages up to an acknowledged index."""
-        messages = self._messages
-        while messages and messages[0][0] <= index:
-            self._bytes -= messages.popleft()[1]
+        indexes = self._last_indexes
+        while indexes and indexes[0] <= index:
+            indexes.popleft()
 
     def clear(self) -> None:
-        self._messages.clear()
-        self._bytes = 0
+        self._last_indexes.clear()

@@ -24,9 +24,7 @@ from etcdpy.raft import codec
 from etcdpy.raft.errors import ProposalDropped
 from etcdpy.raft.messages import (
     ConfChange,
-    ConfChangeSingle,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -178,7 +176,7 @@ class Chaos:
             if not self.reconfigure:
                 self._check_durable(entry)
             if entry.type is not EntryType.NORMAL:
-                member.conf_state = member.node.apply_conf_change(codec.conf_change_of(entry))
+                member.conf_state = member.node.apply_conf_change(codec.decode_conf_change(entry.data))
         for read in ready.read_states:
             asked_at = self.contexts[read.context]
             assert read.index >= asked_at, f"read at {read.index}, but {asked_at} was committed before"
@@ -250,12 +248,9 @@ class Chaos:
                 except ProposalDropped:
                     pass
 
-    def _some_change(self, id_: int) -> ConfChange | ConfChangeV2:
+    def _some_change(self, id_: int) -> ConfChange:
         kinds = (ConfChangeType.ADD_NODE, ConfChangeType.REMOVE_NODE, ConfChangeType.ADD_LEARNER_NODE)
-        if self.source.random() < 0.5:
-            return ConfChange(self.source.choice(kinds), id_)
-        ids = self.source.sample(sorted(self.members), 2)
-        return ConfChangeV2([ConfChangeSingle(self.source.choice(kinds), one) for one in ids])
+        return ConfChange(self.source.choice(kinds), id_)
 
     # ---- checks
 

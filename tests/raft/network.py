@@ -102,7 +102,7 @@ class Member:
         for entry in ready.committed_entries:
             self.applied.append(entry)
             if entry.type is not EntryType.NORMAL:
-                self.conf_state = self.node.apply_conf_change(codec.conf_change_of(entry))
+                self.conf_state = self.node.apply_conf_change(codec.decode_conf_change(entry.data))
         self.reads += ready.read_states
 
     def make_snapshot(self, index: int | None = None) -> Snapshot:

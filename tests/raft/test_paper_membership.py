@@ -1,4 +1,4 @@
-"""Cluster membership: thesis chapter 4, one change at a time and through joint configurations.
+"""Cluster membership: thesis chapter 4, one change at a time.
 
 Each test name is a rule of the paper.
 """
@@ -13,10 +13,7 @@ from etcdpy.raft import codec
 from etcdpy.raft.errors import IllegalConfChange, ProposalDropped
 from etcdpy.raft.messages import (
     ConfChange,
-    ConfChangeSingle,
-    ConfChangeTransition,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -24,7 +21,7 @@ from etcdpy.raft.messages import (
     MessageType,
     Role,
 )
-from tests.raft.network import Network, answers, member_with
+from tests.raft.network import Network, member_with
 
 THREE = (1, 2, 3)
 ADD, REMOVE, UPDATE, LEARNER = (
@@ -35,19 +32,13 @@ ADD, REMOVE, UPDATE, LEARNER = (
 )
 
 
-def joint(
-    *steps: tuple[ConfChangeType, int], transition: ConfChangeTransition = ConfChangeTransition.AUTO
-) -> ConfChangeV2:
-    return ConfChangeV2([ConfChangeSingle(*step) for step in steps], transition)
-
-
 def cluster(**options: Any) -> Network:
     network = Network(THREE, **options)
     network.elect(1)
     return network
 
 
-def change(network: Network, id_: int, what: ConfChange | ConfChangeV2) -> None:
+def change(network: Network, id_: int, what: ConfChange) -> None:
     network[id_].propose_conf_change(what)
     network.settle()
 
@@ -170,9 +161,6 @@ def test_an_impossible_change_is_logged_as_an_entry_without_effect() -> None:
     network.elect(1)
     network[1].propose_conf_change(ConfChange(REMOVE, 1))
     assert [entry.type for entry in network.turn(1).entries] == [EntryType.NORMAL]
-    network.settle()
-    network[1].propose_conf_change(joint(transition=ConfChangeTransition.JOINT_IMPLICIT))
-    assert [entry.type for entry in network.turn(1).entries] == [EntryType.NORMAL]
 
 
 def test_a_malformed_change_of_a_follower_is_dropped_before_anything_changes() -> None:
@@ -271,129 +259,6 @@ def test_messages_of_a_removed_member_change_nothing() -> None:
     network[1].step(Message(MessageType.APP_RESP, from_=3, to=1, term=9, index=1))
     network[1].step(Message(MessageType.HEARTBEAT_RESP, from_=3, to=1, term=1))
     assert network[1].status() == before
-
-
-# ---- 4.3: joint consensus
-
-
-def test_several_changes_at_once_use_a_joint_configuration_that_is_left_automatically() -> None:
-    network = Network((1,), strangers=(2, 3))
-    network.elect(1)
-    seen: list[ConfState] = []
-    network[1].propose_conf_change(joint((ADD, 2), (ADD, 3)))
-    for _ in range(30):
-        network.turn_all()
-        network.deliver()
-        if not seen or seen[-1] != network[1].conf_state:
-            seen.append(network[1].conf_state)
-    assert seen == [ConfState([1]), ConfState([1, 2, 3], [], [1], [], True), ConfState([1, 2, 3])]
-    network.settle()
-    assert network[3].conf_state == ConfState([1, 2, 3])
-
-
-def test_while_joint_both_majorities_are_needed_to_commit() -> None:
-    network = Network((1, 2, 3), strangers=(4, 5))
-    network.elect(1)
-    explicit = ConfChangeTransition.JOINT_EXPLICIT
-    change(network, 1, joint((ADD, 4), (ADD, 5), (REMOVE, 2), (REMOVE, 3), transition=explicit))
-    assert network[1].conf_state == ConfState([1, 4, 5], [], [1, 2, 3])
-    for data, cut_off in ((b"x", (4, 5)), (b"y", (2, 3))):
-        for id_ in cut_off:
-            network.isolate(id_)
-        network.propose(1, data)
-        assert data not in network.members[1].applied_data
-        network.heal()
-        network.tick(1)
-        network.settle()
-        assert network.members[1].applied_data[-1] == data
-
-
-def test_while_joint_both_majorities_are_needed_to_elect() -> None:
-    network = Network((1, 2, 3), strangers=(4, 5))
-    network.elect(1)
-    explicit = ConfChangeTransition.JOINT_EXPLICIT
-    change(network, 1, joint((ADD, 4), (ADD, 5), (REMOVE, 2), (REMOVE, 3), transition=explicit))
-    network.dropped_types = {MessageType.HEARTBEAT, MessageType.PRE_VOTE}
-    for id_ in network.members:
-        network.tick(id_, 25)
-    network.settle()  # no member leads, and the leader leases have ended
-    assert network.leaders() == []
-    for cut_off in ((2, 3), (4, 5)):
-        network.heal()
-        for id_ in cut_off:
-            network.isolate(id_)
-        network[1].campaign()
-        network.settle()
-        assert network[1].role is Role.PRE_CANDIDATE
-    network.heal()
-    network.tick(1, 30)
-    network.settle()
-    assert network.leaders() == [1]
-
-
-def test_an_explicit_joint_configuration_is_left_by_an_empty_change() -> None:
-    network = cluster()
-    change(network, 1, joint((REMOVE, 3), transition=ConfChangeTransition.JOINT_EXPLICIT))
-    assert network[1].conf_state == ConfState([1, 2], [], [1, 2, 3])
-    change(network, 1, ConfChange(ADD, 4))  # refused
-    change(network, 1, joint(transition=ConfChangeTransition.JOINT_EXPLICIT))  # cannot be entered twice
-    assert network[1].conf_state == ConfState([1, 2], [], [1, 2, 3])
-    change(network, 1, ConfChangeV2())
-    assert network[1].conf_state == ConfState([1, 2])
-    change(network, 1, ConfChangeV2())  # nothing to leave
-    assert network[1].conf_state == ConfState([1, 2])
-    assert 3 not in network[1].status().progress_by_id
-
-
-def test_a_single_change_may_request_a_joint_configuration() -> None:
-    network = cluster()
-    change(network, 1, joint((ADD, 4), transition=ConfChangeTransition.JOINT_IMPLICIT))
-    assert network[1].conf_state == ConfState([1, 2, 3, 4])
-
-
-def test_a_single_change_needs_no_joint_configuration_by_default() -> None:
-    network = cluster()
-    change(network, 1, joint((ADD, 4)))
-    assert network[1].conf_state == ConfState([1, 2, 3, 4])
-    change(
-        network, 1, joint(transition=ConfChangeTransition.JOINT_EXPLICIT)
-    )  # without changes there is nothing to enter for
-    assert network[1].conf_state == ConfState([1, 2, 3, 4])
-
-
-def test_a_voter_that_becomes_learner_votes_until_the_joint_configuration_is_left() -> None:
-    network = cluster()
-    change(network, 1, joint((LEARNER, 3), transition=ConfChangeTransition.JOINT_EXPLICIT))
-    assert network[1].conf_state == ConfState([1, 2], [], [1, 2, 3], [3])
-    assert not network[1].status().progress_by_id[3].is_learner
-    change(network, 1, ConfChangeV2())
-    assert network[1].conf_state == ConfState([1, 2], [3])
-    assert network[1].status().progress_by_id[3].is_learner
-
-
-def test_a_new_leader_leaves_the_joint_configuration_its_predecessor_entered() -> None:
-    network = Network((1, 2, 3), strangers=(4,), check_quorum=False)
-    network.elect(1)
-    network[1].propose_conf_change(joint((ADD, 4), (REMOVE, 3)))
-    while network[2].conf_state.voters_outgoing == []:
-        network.turn_all()
-        network.deliver()
-        network.cuts = set()
-        if network[1].conf_state.voters_outgoing:
-            network.isolate(1)
-            network.in_flight = [m for m in network.in_flight if 1 not in (m.from_, m.to) or m.commit > 1]
-    network.elect(2)
-    assert network[2].conf_state == ConfState([1, 2, 4])
-
-
-def test_a_joint_configuration_survives_a_restart_and_a_snapshot() -> None:
-    network = cluster()
-    change(network, 1, joint((ADD, 4), (REMOVE, 3), transition=ConfChangeTransition.JOINT_EXPLICIT))
-    member = network.members[1]
-    member.make_snapshot()
-    member.restart()
-    assert member.node.conf_state == ConfState([1, 2, 4], [], [1, 2, 3])
-    answers(member)
 
 
 def test_a_leader_demoted_to_learner_leads_until_another_is_elected() -> None:

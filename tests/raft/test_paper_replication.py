@@ -491,29 +491,6 @@ def test_a_forwarded_proposal_keeps_its_type_and_data_and_gets_term_and_index() 
     assert member.turn().entries == [Entry(1, 2, EntryType.NORMAL, b"a"), Entry(1, 3)]
 
 
-def test_a_leader_limits_the_uncommitted_bytes() -> None:
-    member = leader_with(uncommitted_bytes_max=10)
-    answers(member)
-    member.node.propose([b"x" * 50])  # the first one is never dropped
-    with pytest.raises(ProposalDropped):
-        member.node.propose([b"y"])
-    member.node.step(Message(MessageType.PROP, from_=2, to=1, entries=[Entry(0, 0, EntryType.NORMAL, b"z")]))
-    member.node.propose([b""])  # empty ones are never dropped
-    assert member.node.last_index == 3
-    answers(member)
-    acknowledge(member, 2, member.node.last_index)
-    answers(member)
-    member.node.propose([b"y"])
-
-
-def test_the_limit_of_uncommitted_bytes_is_exact() -> None:
-    member = leader_with(uncommitted_bytes_max=10)
-    member.node.propose([b"x"])
-    with pytest.raises(ProposalDropped):
-        member.node.propose([b"x" * 10])
-    member.node.propose([b"x" * 9])
-
-
 def test_a_member_takes_proposals_only_with_a_leader_and_without_a_transfer() -> None:
     network = Network(THREE)
     assert not network[2].takes_proposals
@@ -522,15 +499,6 @@ def test_a_member_takes_proposals_only_with_a_leader_and_without_a_transfer() ->
     assert network[2].takes_proposals
     network[1].transfer_leader(2)
     assert not network[1].takes_proposals
-
-
-def test_entries_of_earlier_leaders_do_not_count_as_uncommitted_bytes() -> None:
-    member = leader_with(1, 1, term=1, uncommitted_bytes_max=10)
-    member.node.propose([b"x" * 8])
-    answers(member)
-    acknowledge(member, 2, member.node.last_index)
-    answers(member)
-    member.node.propose([b"x" * 10])
 
 
 # ---- limits of messages
@@ -558,9 +526,8 @@ def test_in_state_probe_one_append_is_in_flight_at_a_time() -> None:
     assert [len(m.entries) for m in answers(member) if m.to == 2] == [3]
 
 
-@pytest.mark.parametrize("limits", [{"inflight_messages_max": 3}, {"inflight_bytes_max": 30}])
-def test_a_full_window_pauses_sending_until_an_acknowledgement(limits: dict[str, Any]) -> None:
-    member = leader_with(**limits)
+def test_a_full_window_pauses_sending_until_an_acknowledgement() -> None:
+    member = leader_with(inflight_messages_max=3)
     answers(member)
     acknowledge(member, 2, 1)
     answers(member)

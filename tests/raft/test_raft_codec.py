@@ -14,10 +14,7 @@ from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.fast_decoding import fast_decode_entry, fast_decode_message
 from etcdpy.raft.messages import (
     ConfChange,
-    ConfChangeSingle,
-    ConfChangeTransition,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -39,23 +36,14 @@ ID = st.integers(1, 2**64 - 1)
 DATA = st.one_of(st.binary(max_size=40), st.just(b"x" * 5000))
 ENTRIES = st.builds(Entry, U64, U64, st.sampled_from(EntryType), DATA)
 HARD_STATES = st.builds(HardState, U64, U64, U64)
-SINGLES = st.builds(ConfChangeSingle, st.sampled_from(ConfChangeType), U64)
 CONF_CHANGES = st.builds(ConfChange, st.sampled_from(ConfChangeType), U64, DATA, U64)
-CONF_CHANGES_V2 = st.builds(
-    ConfChangeV2, st.lists(SINGLES, max_size=4), st.sampled_from(ConfChangeTransition), DATA
-)
 
 
 @st.composite
 def conf_states(draw: st.DrawFn) -> ConfState:
     ids = draw(st.lists(ID, min_size=4, max_size=9, unique=True))
     cut = draw(st.integers(1, 3))
-    voters, learners = ids[:cut], ids[cut + 1 :]
-    if not draw(st.booleans()):
-        return ConfState(voters, learners)
-    return ConfState(
-        voters, learners, [*voters, ids[cut]], draw(st.sampled_from([[], [ids[cut]]])), draw(st.booleans())
-    )
+    return ConfState(ids[:cut], ids[cut + 1 :])
 
 
 SNAPSHOTS = st.builds(Snapshot, COUNT.filter(bool), COUNT, conf_states(), DATA)
@@ -131,15 +119,14 @@ def general_entry(data):
 
 
 @thorough
-@given(HARD_STATES, SNAPSHOTS, CONF_CHANGES, CONF_CHANGES_V2)
+@given(HARD_STATES, SNAPSHOTS, CONF_CHANGES)
 def test_states_snapshots_and_changes_survive_encoding_and_decoding(
-    state: HardState, snapshot: Snapshot, change: ConfChange, change_v2: ConfChangeV2
+    state: HardState, snapshot: Snapshot, change: ConfChange
 ) -> None:
-    assert codec.decode_hard_state(codec.encode_hard_state(state)) == state
+    parsed = raft_pb2.HardState.FromString(codec.encode_hard_state(state))
+    assert HardState(parsed.term, parsed.vote, parsed.commit) == state
     assert codec.decode_snapshot(codec.encode_snapshot(snapshot)) == snapshot
-    assert codec.decode_conf_state(codec.encode_conf_state(snapshot.conf_state)) == snapshot.conf_state
     assert codec.decode_conf_change(codec.encode_conf_change(change)) == change
-    assert codec.decode_conf_change_v2(codec.encode_conf_change(change_v2)) == change_v2
 
 
 @thorough
@@ -169,7 +156,7 @@ def test_an_encoded_entry_is_not_encoded_again() -> None:
         (Entry(0, 0), "080010001800"),
         (Entry(1, 2, EntryType.NORMAL, b"ab"), "08001001180222026162"),
         (Entry(300, 127, EntryType.CONF_CHANGE), "080110ac02187f"),
-        (Entry(1, 128, EntryType.CONF_CHANGE_V2), "08021001188001"),
+        (Entry(1, 128, EntryType.CONF_CHANGE), "08011001188001"),
         (Entry(1, 16384, EntryType.NORMAL, b"z"), "0800100118808001" + "22017a"),
     ],
 )
@@ -191,7 +178,6 @@ def test_a_hard_state_conf_state_and_change_are_encoded_like_by_etcd() -> None:
     assert codec.encode_hard_state(HardState()).hex() == "080010001800"
     assert codec.encode_conf_state(ConfState([1, 2], [3])).hex() == "0801080210032800"
     assert codec.encode_conf_change(ConfChange()).hex() == "080010001800"
-    assert codec.encode_conf_change(ConfChangeV2()).hex() == "0800"
 
 
 @thorough
@@ -210,11 +196,8 @@ def test_protobuf_decodes_our_messages(message: Message) -> None:
 DECODERS = (
     codec.decode_entry,
     codec.decode_message,
-    codec.decode_hard_state,
-    codec.decode_conf_state,
     codec.decode_snapshot,
     codec.decode_conf_change,
-    codec.decode_conf_change_v2,
 )
 
 
@@ -273,15 +256,6 @@ def app(*entries: Entry, term: int = 5, log_term: int = 3, index: int = 7) -> Me
             MessageType.SNAP, to=1, from_=2, term=5, snapshot=Snapshot(codec.NUMBER_MAX, 1, ConfState([1]))
         ),
         Message(MessageType.SNAP, to=1, from_=2, term=5, snapshot=Snapshot(5, 1, ConfState([1, 2], [2]))),
-        Message(
-            MessageType.SNAP, to=1, from_=2, term=5, snapshot=Snapshot(5, 1, ConfState([1], [], [2], [3]))
-        ),
-        Message(
-            MessageType.SNAP, to=1, from_=2, term=5, snapshot=Snapshot(5, 1, ConfState([1], [], [1], [1]))
-        ),
-        Message(
-            MessageType.SNAP, to=1, from_=2, term=5, snapshot=Snapshot(5, 1, ConfState([1], auto_leave=True))
-        ),
         Message(MessageType.PROP, to=1, from_=2),
         Message(MessageType.READ_INDEX, to=1, from_=2),
         Message(MessageType.READ_INDEX_RESP, to=1, from_=2, term=1, entries=[Entry(0, 0), Entry(0, 0)]),
@@ -301,8 +275,6 @@ def test_a_keep_alive_of_a_connection_is_accepted() -> None:
     ("decode", "data"),
     [
         (codec.decode_conf_change, b"\x08\x01\x10\x09\x18\x05"),
-        (codec.decode_conf_change_v2, b"\x08\x07"),
-        (codec.decode_conf_change_v2, b"\x08\x00\x12\x04\x08\x09\x10\x05"),
         (codec.decode_entry, b"\x08\x03\x10\x01\x18\x01"),
     ],
 )
@@ -317,10 +289,20 @@ def test_a_message_of_an_unknown_type_is_decoded_as_a_local_one() -> None:
     assert codec.decode_message(b"\x08\x63\x10\x01\x18\x02\x20\x01").type is MessageType.HUP
 
 
-def test_the_type_of_an_entry_selects_the_decoder_of_its_change() -> None:
-    v1, v2 = ConfChange(ConfChangeType.ADD_NODE, 4), ConfChangeV2()
-    assert codec.conf_change_of(Entry(1, 1, EntryType.CONF_CHANGE, codec.encode_conf_change(v1))) == v1
-    assert codec.conf_change_of(Entry(1, 1, EntryType.CONF_CHANGE_V2)) == v2
+@pytest.mark.parametrize("kind", [raft_pb2.MsgApp, raft_pb2.MsgProp])
+def test_an_entry_of_joint_consensus_is_refused(kind):
+    entry = raft_pb2.Entry(Type=raft_pb2.EntryConfChangeV2, Term=1, Index=1, Data=b"\x08\x00")
+    message = raft_pb2.Message(type=kind, to=1, term=1, entries=[entry], **{"from": 2})
+    for decode, encoded in ((codec.decode_entry, entry), (codec.decode_message, message)):
+        with pytest.raises(MalformedMessage, match="joint consensus is not supported"):
+            decode(encoded.SerializeToString())
+
+
+@pytest.mark.parametrize("fields", [{"voters_outgoing": [2]}, {"learners_next": [2]}, {"auto_leave": True}])
+def test_a_joint_configuration_is_refused(fields):
+    snapshot = raft_pb2.Snapshot(metadata={"index": 5, "term": 1, "conf_state": {"voters": [1], **fields}})
+    with pytest.raises(MalformedMessage, match="joint configuration"):
+        codec.decode_snapshot(snapshot.SerializeToString())
 
 
 def test_a_padded_length_that_protobuf_refuses_is_malformed():

@@ -2,15 +2,7 @@
 
 from __future__ import annotations
 
-import pytest
-
-from etcdpy.raft.messages import (
-    ConfChangeSingle,
-    ConfChangeTransition,
-    ConfChangeType,
-    ConfChangeV2,
-    MessageType,
-)
+from etcdpy.raft.messages import MessageType
 from etcdpy.raft.tracker import ProgressState
 from tests.raft.network import Network, answers
 
@@ -35,23 +27,6 @@ def test_round_is_confirmed_when_a_quorum_has_echoed_it():
     network.tick(1)
     network.settle()
     assert (leader.sent_round, leader.confirmed_round) == (2, 1)
-
-
-@pytest.mark.parametrize("silent", [2, 3], ids=["outgoing voter", "incoming voter"])
-def test_read_in_a_joint_configuration_needs_both_majorities(silent):
-    network = Network((1, 2), strangers=(3,))
-    leader = network.elect(1)
-    steps = [ConfChangeSingle(ConfChangeType.REMOVE_NODE, 2), ConfChangeSingle(ConfChangeType.ADD_NODE, 3)]
-    leader.propose_conf_change(ConfChangeV2(steps, ConfChangeTransition.JOINT_EXPLICIT))
-    network.settle()
-    network.isolate(silent)
-    leader.read_index(b"r")
-    network.settle()
-    assert network.members[1].reads == []
-    network.heal()
-    network.tick(1)
-    network.settle()
-    assert [read.context for read in network.members[1].reads] == [b"r"]
 
 
 def test_single_voter_with_a_learner_answers_a_read_once():

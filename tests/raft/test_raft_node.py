@@ -208,7 +208,6 @@ def test_no_read_index_alone_with_other_voters_or_before_the_first_commit_of_the
         (ConfState([1], [2]), True),
         (ConfState([1, 2]), False),
         (ConfState([2]), False),
-        (ConfState([1], [], [1, 2]), False),
         (ConfState(), False),
     ],
 )

@@ -17,8 +17,7 @@ Commands (ids of members are plain numbers):
     give ID TERM... [term=N] [vote=ID] [commit=N]   restart a member with these terms in its saved log
     campaign ID | tick ID [COUNT] | forget ID
     propose ID DATA... | read ID CONTEXT
-    change ID [v1|implicit|explicit] +ID -ID ~ID    change the configuration; ~ adds a learner
-    leave ID                                        leave a joint configuration
+    change ID +ID|-ID|~ID                           change the configuration; ~ adds a learner
     transfer ID TO | unreachable ID OF | report ID OF ok|failed
     turn ID...                                      print, save, send and apply one Ready each
     deliver [to=ID] [from=ID] [type=NAME]           deliver messages in flight
@@ -36,10 +35,7 @@ from typing import TYPE_CHECKING
 from etcdpy.raft.errors import RaftError
 from etcdpy.raft.messages import (
     ConfChange,
-    ConfChangeSingle,
-    ConfChangeTransition,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -143,20 +139,8 @@ class Run:
     def do_propose(self, id_: str, *datas: str) -> None:
         self.network[int(id_)].propose([data.encode() for data in datas])
 
-    def do_change(self, id_: str, *words: str) -> None:
-        steps = [ConfChangeSingle(_CHANGES[word[0]], int(word[1:])) for word in words if word[0] in _CHANGES]
-        change: ConfChange | ConfChangeV2 = ConfChangeV2(steps)
-        if "v1" in words:
-            change = ConfChange(steps[0].type, steps[0].node_id)
-        elif "implicit" in words or "explicit" in words:
-            explicit = ConfChangeTransition.JOINT_EXPLICIT
-            change = ConfChangeV2(
-                steps, explicit if "explicit" in words else ConfChangeTransition.JOINT_IMPLICIT
-            )
-        self.network[int(id_)].propose_conf_change(change)
-
-    def do_leave(self, id_: str) -> None:
-        self.network[int(id_)].propose_conf_change(ConfChangeV2())
+    def do_change(self, id_: str, word: str) -> None:
+        self.network[int(id_)].propose_conf_change(ConfChange(_CHANGES[word[0]], int(word[1:])))
 
     def do_read(self, id_: str, context: str) -> None:
         self.network[int(id_)].read_index(context.encode())
@@ -279,10 +263,7 @@ def _shown_entry(entry: Entry) -> str:
 
 def _shown_conf_state(state: ConfState) -> str:
     words = [f"voters={state.voters}"]
-    words += [f"outgoing={state.voters_outgoing}"] if state.voters_outgoing else []
     words += [f"learners={state.learners}"] if state.learners else []
-    words += [f"learners_next={state.learners_next}"] if state.learners_next else []
-    words += ["auto_leave"] if state.auto_leave else []
     return " ".join(words).replace(", ", ",")
 
 

@@ -34,6 +34,7 @@ _METADATA: Final = RecordKind.METADATA
 _ENTRY: Final = RecordKind.ENTRY
 _STATE: Final = RecordKind.STATE
 _CONF_CHANGE: Final = int(raft_pb2.EntryConfChange)
+_CONF_CHANGE_V2: Final = int(raft_pb2.EntryConfChangeV2)
 
 # At one election per millisecond, reaching this term takes nine thousand years. A larger value indicates
 # corruption, such as a member id read from a record whose kind is damaged.
@@ -212,6 +213,8 @@ class Recovery:
             raise self._corrupt(f"not a raft entry: index {index}, term {term}")
         if not data_bytes and kind == _CONF_CHANGE:
             raise self._corrupt("a configuration change without data")
+        if kind == _CONF_CHANGE_V2:
+            raise self._corrupt(f"entry {index} is a ConfChangeV2; joint consensus is not supported")
         position = index - self._snapshot.index - 1
         terms = self._terms
         if position < 0:

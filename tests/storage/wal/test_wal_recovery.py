@@ -133,6 +133,15 @@ def test_every_flipped_bit_is_refused(disk: Any, directory: Path, written: Any) 
             assert disk.list_directory(directory) == [path.name]
 
 
+def test_an_entry_of_joint_consensus_is_refused(disk: Any, directory: Path, writer_type: Any) -> None:
+    log = Log.create(directory, b"who we are", segment_bytes=SEGMENT_BYTES, files=disk)
+    entry = raft_pb2.Entry(Type=raft_pb2.EntryConfChangeV2, Term=1, Index=1, Data=b"\x08\x00")
+    log.append([(1, entry.SerializeToString())], writer_type.state(1, 1, 0), sync=True)
+    log.close()
+    with pytest.raises(CorruptRecord, match="entry 1 is a ConfChangeV2; joint consensus is not supported"):
+        reopen(disk, directory)
+
+
 # The first three have each term and each vote once.
 TERMS_AND_VOTES = [((1, 2, 5)[(n + n // 3) % 3], (0, 1, 0x8E9E05C52164694D)[n % 3]) for n in range(9)]
 
