@@ -41,6 +41,30 @@ _WITH_OWN_TERM: Final = frozenset(
 
 Handler = Callable[["Core", Message], None]
 
+# Every permitted change of role, with its causes. `Core._enter` enforces it. A member starts as a follower.
+# Only voters campaign, and a higher term does not always count (see `Core._check_term`).
+ROLE_TRANSITIONS: Final[dict[Role, tuple[Role, ...]]] = {
+    Role.FOLLOWER: (
+        Role.FOLLOWER,  # a higher term
+        Role.PRE_CANDIDATE,  # the election timeout
+        Role.CANDIDATE,  # the election timeout without pre-vote, TIMEOUT_NOW, or a won early pre-vote
+    ),
+    Role.PRE_CANDIDATE: (
+        Role.FOLLOWER,  # a higher term, a lost pre-vote, or a message from the term's leader
+        Role.PRE_CANDIDATE,  # the election timeout
+        Role.CANDIDATE,  # a quorum grants the pre-vote
+    ),
+    Role.CANDIDATE: (
+        Role.FOLLOWER,  # a higher term, a lost vote, or a message from the term's leader
+        Role.PRE_CANDIDATE,  # the election timeout
+        Role.CANDIDATE,  # the election timeout without pre-vote
+        Role.LEADER,  # a quorum grants the vote
+    ),
+    Role.LEADER: (
+        Role.FOLLOWER,  # a higher term, or no quorum for an election timeout (CheckQuorum)
+    ),
+}
+
 
 class Core:
     """State of one Raft member. The role modules access its attributes; other packages use `RawNode`."""
@@ -180,33 +204,30 @@ class Core:
     # ---- roles
 
     def become_follower(self, term: int, leader_id: int) -> None:
+        self._enter(Role.FOLLOWER)
         self._reset(term)
-        self.role = Role.FOLLOWER
         self.leader = leader_id
         self.trace("became_follower", leader=leader_id)
 
     def become_pre_candidate(self) -> None:
         """Start a pre-vote, which changes neither the term nor the vote (Raft thesis 9.6)."""
-        assert self.role is not Role.LEADER, self.term
-        self.role = Role.PRE_CANDIDATE
+        self._enter(Role.PRE_CANDIDATE)
         self.early.reset()
         self.leader = 0
         self.votes = {}
         self.trace("became_pre_candidate")
 
     def become_candidate(self) -> None:
-        assert self.role is not Role.LEADER, self.term
+        self._enter(Role.CANDIDATE)
         self._reset(self.term + 1)
-        self.role = Role.CANDIDATE
         self.vote = self.id
         self.trace("became_candidate")
 
     def become_leader(self) -> None:
-        assert self.role is Role.CANDIDATE, (self.role, self.term)
+        self._enter(Role.LEADER)
         is_early = self.early.is_candidate
         self._reset(self.term)
         self.early.is_candidate = is_early
-        self.role = Role.LEADER
         self.leader = self.id
         own = self.tracker.progress_by_id[self.id]
         own.become_replicate()
@@ -216,6 +237,10 @@ class Core:
         self.pending_conf_index = self.log.last_index
         self.log.append([Entry(self.term, self.log.last_index + 1)])
         self.trace("became_leader", last_index=self.log.last_index)
+
+    def _enter(self, role: Role) -> None:
+        assert role in ROLE_TRANSITIONS[self.role], f"a {self.role.name} cannot become {role.name}"
+        self.role = role
 
     def _reset(self, term: int) -> None:
         assert term >= self.term, (term, self.term)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from etcdpy.raft.messages import MessageType
+import pytest
+
+from etcdpy.raft.messages import MessageType, Role
 from etcdpy.raft.tracker import ProgressState
 from tests.raft.network import Network, answers
 
@@ -49,3 +51,16 @@ def test_leader_of_a_later_term_forgets_what_followers_have_acknowledged():
     network.settle()
     followers = [network[1].status().progress_by_id[id_] for id_ in (2, 3)]
     assert [(one.match, one.state) for one in followers] == [(0, ProgressState.PROBE)] * 2
+
+
+def test_a_change_of_role_that_is_not_in_the_table_fails():
+    network = Network((1, 2))
+    network.elect(1)
+    with pytest.raises(AssertionError, match="a LEADER cannot become CANDIDATE"):
+        network[1]._core.become_candidate()
+    with pytest.raises(AssertionError, match="a FOLLOWER cannot become LEADER"):
+        network[2]._core.become_leader()
+    assert [(network[id_].role, network[id_].term) for id_ in (1, 2)] == [
+        (Role.LEADER, 1),
+        (Role.FOLLOWER, 1),
+    ]
