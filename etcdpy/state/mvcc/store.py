@@ -17,7 +17,6 @@ from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.compaction import Compactor, ReadHold
 from etcdpy.state.mvcc.errors import Compacted, FutureRevision
 from etcdpy.state.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
-from etcdpy.state.mvcc.history_migration import migrate_history
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, KeyCounts
 from etcdpy.state.mvcc.key_index import (
@@ -38,7 +37,7 @@ from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, main_of
 from etcdpy.state.mvcc.txn import WriteTxn
 from etcdpy.state.mvcc.values import Values
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, BackendError, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
 _KEY: Final = Bucket.KEY.value
@@ -68,12 +67,16 @@ class Store:
         metrics: StoreMetrics | None = None,
         rows_max: int = sys.maxsize,
     ) -> None:
+        if backend.entries(Bucket.HISTORY):
+            raise BackendError(
+                f"{backend.path} is in a format from before the first release of etcdpy. "
+                "Start the member once with etcdpy 0.1.0, which converts it"
+            )
         self.backend = backend
         self.rows_max = rows_max
         self.metrics = StoreMetrics() if metrics is None else metrics
         self.compactor = Compactor(backend, self.metrics)
         self.compact_revision = self.compactor.revision
-        migrate_history(backend, self.compactor.finished_revision)
         last = backend.last(_KEY)
         self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
         self._values = Values(backend)
