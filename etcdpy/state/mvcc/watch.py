@@ -1,26 +1,8 @@
 """The watch hub, which delivers events to watchers and tracks the revision that each has reached.
 
-A watcher's states (`WatchState`) and transitions:
+`watcher.TRANSITIONS` has a watcher's states and transitions, and `WatchHub._move` makes each change.
 
-    state                      event                                                    next state
-    -------------------------  -------------------------------------------------------  ----------
-    (created by `watch`)       start revision is 0 or the next revision                 synced
-                               start revision is already published                      unsynced
-                               start revision is after the next revision                waiting
-    waiting: its start         its start revision is published                          synced
-      revision is still ahead  more watchers start there than one step can serve        unsynced
-                               a snapshot reaches its start revision (`restore`)        unsynced
-    synced: receives each      its sink refuses a response                              victim
-      revision as published    a revision that it may need is deferred                  unsynced
-                               a snapshot replaces the store (`restore`)                unsynced
-    unsynced: `catch_up`       it reaches the hub's revision                            synced
-      reads its missed events  its sink refuses a response                              victim
-      from the store           its next revision is compacted                           closed
-    victim: receives nothing   its sink accepts responses again (`resume`)              unsynced
-    any                        `cancel`                                                 closed
-
-A lagging watcher is synced again only after it has read every missed revision, so no event is lost or
-repeated. `catch_up` reads for many watchers at once. A victim stores only the revision at which it stopped,
+`catch_up` reads for many unsynced watchers at once. A victim stores only the revision at which it stopped,
 so a slow client costs no memory here. If its sink refused because of the server's memory budget and not
 because of a slow client, compactions wait for the victim (`hold_back`).
 
@@ -38,30 +20,22 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.interval_tree import OPEN_END
 from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder
 from etcdpy.state.mvcc.watch_history import HistoryPass
-from etcdpy.state.mvcc.watcher import EmptyWatchRange, WatchableStore, Watcher, WatchSink, WatchState
+from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, EmptyWatchRange, Watcher, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
+from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
+    from etcdpy.state.mvcc.watcher import WatchableStore, WatchSink
 
-__all__ = [
-    "WatchHub",
-    "Watcher",
-    "WatchState",
-    "WatchSink",
-    "WatchableStore",
-    "EmptyWatchRange",
-    "NO_PUT",
-    "NO_DELETE",
-]
+__all__ = ["WatchHub", "Watcher", "EmptyWatchRange", "NO_PUT", "NO_DELETE"]
 
 # Maximum rows or responses per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024
@@ -74,8 +48,6 @@ UNSENT_STEPS_MAX: Final = 32
 PROGRESS_INTERVAL_S: Final = 600.0
 # Merge the events of several revisions into one response up to this size, since clients limit message sizes.
 PENDING_BYTES_MAX: Final = 64 * 1024
-
-K = TypeVar("K")
 
 NO_PUT: Final = 0
 NO_DELETE: Final = 1
@@ -125,30 +97,20 @@ class WatchHub:
         self._store = store
         self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
         self._revision = store.revision
-        self._progress_interval_s = progress_interval_s
-        self._synced = WatcherIndex()
+        self._watchers = WatcherSets()
         self._pending: dict[WatcherGroup, _PendingEvents] = {}
         self.pending_revisions = 0
         self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
         self._is_sending = False  # true from the start of a flush until the outbox is empty
         self._unsent_matches = 0
-        self._waiting: dict[int, dict[Watcher, None]] = {}
-        self._unsynced: dict[int, dict[Watcher, None]] = {}  # keyed by next revision
-        self._arrivals: dict[Watcher, None] = {}  # unsynced watchers, in the order they fell behind
         self._passes: deque[HistoryPass] = deque()
         self._turn = 0
-        self._holders: dict[ReadHold, int] = {}  # number of watchers that share each hold
-        self._victims: dict[WatchSink, dict[Watcher, None]] = {}
         self._held_back: set[WatchSink] = set()
-        # When each watcher is due for a progress response. All share one interval, so insertion order is
-        # deadline order.
-        self._progress_due_at: dict[Watcher, float] = {}
-        self._new_progress_watchers: dict[Watcher, None] = {}
+        self._watcher_timers: ProgressTimers[Watcher] = ProgressTimers(progress_interval_s)
+        # One for each open stream, with or without watchers.
+        self._stream_timers: ProgressTimers[WatchSink] = ProgressTimers(progress_interval_s)
         self.delivered_events = 0
         self.delivered_responses = 0
-        # Open streams, with or without watchers, and the end of each stream's progress interval.
-        self._new_streams: dict[WatchSink, None] = {}
-        self._intervals: dict[WatchSink, float] = {}
         self.on_unsynced: Callable[[], None] = _do_nothing
 
     # State.
@@ -161,33 +123,32 @@ class WatchHub:
     @property
     def has_unsynced(self) -> bool:
         """Whether `catch_up` has work."""
-        return bool(self._unsynced or self._passes) or self._is_sending
+        return bool(self._watchers.unsynced or self._passes) or self._is_sending
 
     @property
     def synced_watchers(self) -> int:
         """The number of watchers that are up to date, including those with a future start revision."""
-        return self._synced.size + sum(map(len, self._waiting.values()))
+        return self._watchers.synced.size + sum(map(len, self._watchers.waiting.values()))
 
     @property
     def slow_watchers(self) -> int:
         """The number of lagging watchers, which are those in the unsynced and victim states."""
-        return len(self._arrivals) + sum(map(len, self._victims.values()))
+        return len(self._watchers.arrivals) + sum(map(len, self._watchers.victims.values()))
 
     @property
     def streams(self) -> int:
         """The number of open streams."""
-        return len(self._new_streams) + len(self._intervals)
+        return len(self._stream_timers)
 
     # Streams and watchers.
 
     def open_stream(self, sink: WatchSink) -> None:
         """Count a stream as open."""
-        self._new_streams[sink] = None
+        self._stream_timers.add(sink)
 
     def close_stream(self, sink: WatchSink) -> None:
         """Count a stream as closed. Its watchers have to be cancelled one by one."""
-        self._new_streams.pop(sink, None)
-        self._intervals.pop(sink, None)
+        self._stream_timers.discard(sink)
         self._held_back.discard(sink)
 
     def watch(
@@ -228,24 +189,46 @@ class WatchHub:
         )
         if start_revision in (0, self._revision + 1):
             self.flush()
-            self._set_synced(watcher)
+            self._move(watcher, Cause.START_NOW, self._revision + 1)
         elif start_revision <= self._revision:
-            self._set_unsynced(watcher)
+            self._move(watcher, Cause.START_IN_PAST, start_revision)
         else:
-            watcher.state = WatchState.WAITING
-            self._waiting.setdefault(start_revision, {})[watcher] = None
+            self._move(watcher, Cause.START_IN_FUTURE, start_revision)
         if progress_notify:
-            self._new_progress_watchers[watcher] = None
+            self._watcher_timers.add(watcher)
         return watcher
 
     def cancel(self, watcher: Watcher) -> None:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
         self.flush()
-        self._remove(watcher)
-        self._release(watcher)
-        watcher.state = WatchState.CLOSED
-        self._new_progress_watchers.pop(watcher, None)
-        self._progress_due_at.pop(watcher, None)
+        self._move(watcher, Cause.CANCELLED, watcher.next_revision)
+
+    def _move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
+        """Take a watcher to the state that `TRANSITIONS` gives for `cause`, and set its next revision."""
+        state = TRANSITIONS[watcher.state].get(cause)
+        assert state is not None, f"{watcher} has no transition for {cause.name}"
+        watchers = self._watchers
+        if state is WatcherState.SYNCED and self._pending:
+            group = watchers.synced.group_of(watcher)
+            if group is not None and group in self._pending:
+                self._close_group(group)  # the watcher must not receive events of earlier revisions
+        had_unsynced = bool(watchers.arrivals)
+        watchers.move(watcher, state, next_revision)
+        if state is WatcherState.UNSYNCED and not had_unsynced:
+            self.on_unsynced()
+        elif state is WatcherState.VICTIM and watcher.sink in self._held_back:
+            self._hold_history(watcher)
+        elif state is WatcherState.CLOSED:
+            self._watcher_timers.discard(watcher)
+
+    def _hold_history(self, victim: Watcher) -> None:
+        """Make compactions wait for a victim, unless its history is already compacted."""
+        revision = victim.next_revision - 1
+        if victim.hold is None and revision >= self._store.compact_revision:
+            hold = next(reversed(self._watchers.holds), None)  # victims of the same event share a hold
+            if hold is None or hold.is_broken or hold.revision != revision:
+                hold = self._store.hold(revision)
+            self._watchers.share_hold(victim, hold)
 
     # New events.
 
@@ -264,17 +247,20 @@ class WatchHub:
         """
         assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
         self._revision = revision
-        if self._waiting and revision in self._waiting:
+        watchers = self._watchers
+        if watchers.waiting and revision in watchers.waiting:
             self._start_waiting(revision)
-        if not self._synced.size:
+        if not watchers.synced.size:
             return
         positions_by_group: dict[WatcherGroup, list[int]] = {}
         matches_max = UNSENT_STEPS_MAX * self._rows_max
         for position, event in enumerate(events):
             if self._unsent_matches > matches_max:
-                self._fall_behind(self._take_synced(), revision)
+                self._close_pending()
+                self._defer(watchers.synced.watchers(), revision)
+                watchers.synced = WatcherIndex()  # much faster than sweeping its empty groups
                 return
-            groups = self._synced.find(event.key)
+            groups = watchers.synced.find(event.key)
             if groups:
                 self._unsent_matches += len(groups) + (len(event.kv) >> 10)
             for group in groups:
@@ -299,36 +285,26 @@ class WatchHub:
         """
         assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
         self._revision = revision
-        if revision in self._waiting:
+        if revision in self._watchers.waiting:
             self._start_waiting(revision)
         self._close_pending()
-        behind = self._synced.overlapping(spans)
-        for watcher in behind:
-            self._synced.remove(watcher)
-        self._fall_behind(behind, revision)
+        self._defer(self._watchers.synced.overlapping(spans), revision)
 
     def _start_waiting(self, revision: int) -> None:
-        watchers = list(self._waiting.pop(revision))
+        watchers = list(self._watchers.waiting[revision])
         if len(watchers) > self._rows_max:
-            self._fall_behind(watchers, revision)
+            self._defer(watchers, revision)
             return
         for watcher in watchers:
-            self._set_synced(watcher)
+            self._move(watcher, Cause.START_NOW, revision + 1)
 
-    def _take_synced(self) -> list[Watcher]:
-        self._close_pending()
-        watchers = self._synced.watchers()
-        self._synced = WatcherIndex()
-        return watchers
-
-    def _fall_behind(self, watchers: list[Watcher], revision: int) -> None:
+    def _defer(self, watchers: list[Watcher], revision: int) -> None:
         """Mark watchers as unsynced from `revision` on, and delay compactions until they catch up."""
         if watchers:
             hold = self._store.hold(revision - 1)
-            self._holders[hold] = len(watchers)
             for watcher in watchers:
-                watcher.next_revision, watcher.hold = revision, hold
-                self._set_unsynced(watcher)
+                self._watchers.share_hold(watcher, hold)
+                self._move(watcher, Cause.DEFERRED, revision)
 
     def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
         size = sum(map(len, fields))
@@ -392,18 +368,16 @@ class WatchHub:
         if pending.sent or len(watchers) * events.rows > rows:
             watchers = watchers[pending.sent : pending.sent + 1 + (rows - 1) // events.rows]
         pending.sent += len(watchers)
-        accepted, revision, synced = 0, pending.revision, WatchState.SYNCED
+        accepted, revision, synced = 0, pending.revision, WatcherState.SYNCED
         for watcher in watchers:
             if watcher.state is not synced and not _lacks_only_later(watcher, revision):
                 continue
             if watcher.sink.deliver(watcher, revision, events):
                 watcher.is_quiet = False
                 accepted += 1
-            elif watcher.state is not WatchState.CLOSED:
-                self._remove(watcher)
-                self._release(watcher)  # the watcher's hold does not cover these revisions
-                watcher.next_revision = pending.first_revision
-                self._set_victim(watcher)
+            elif watcher.state is not WatcherState.CLOSED:
+                self._watchers.release_hold(watcher)  # its hold does not cover these revisions
+                self._move(watcher, Cause.REFUSED, pending.first_revision)
         self.delivered_events += len(events) * accepted
         self.delivered_responses += accepted
         return len(watchers) * events.rows
@@ -425,7 +399,7 @@ class WatchHub:
         Running passes alternate with new ones, so that a large revision does not block other watchers.
         """
         served = {revision for history in self._passes for revision in history.revisions}
-        revisions = [revision for revision in self._unsynced if revision not in served]
+        revisions = [revision for revision in self._watchers.unsynced if revision not in served]
         self._turn += 1
         if self._passes and not (revisions and self._turn % 2):
             history: HistoryPass | None = self._passes.popleft()
@@ -433,7 +407,7 @@ class WatchHub:
             history = self._start_pass(revisions, watchers_max) if revisions else None
         if history is None:
             return
-        if any(revision in self._unsynced for revision in history.revisions) and history.step():
+        if any(revision in self._watchers.unsynced for revision in history.revisions) and history.step():
             self._passes.append(history)
         else:
             history.close()
@@ -446,7 +420,7 @@ class WatchHub:
             if not revisions:
                 return None
         first = self._choose_revision(revisions)
-        for hold in self._holders:
+        for hold in self._watchers.holds:
             if not hold.is_broken:
                 oldest = min(oldest, hold.revision)
         history = HistoryPass(self._store, first, self._revision, oldest, self._rows_max)
@@ -474,7 +448,9 @@ class WatchHub:
         if self._turn % 3 == 2:
             return max(revisions)
         free = set(revisions)
-        return next(watcher.next_revision for watcher in self._arrivals if watcher.next_revision in free)
+        return next(
+            watcher.next_revision for watcher in self._watchers.arrivals if watcher.next_revision in free
+        )
 
     def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
         """Cancel up to `watchers_max` watchers whose history is compacted. Return the usable revisions."""
@@ -482,19 +458,20 @@ class WatchHub:
         readable: list[int] = []
         lost: list[Watcher] = []
         for revision in revisions:
-            watchers = self._unsynced[revision]
+            watchers = self._watchers.unsynced[revision]
             if revision < compact_revision:
                 lost += [watcher for watcher in watchers if not self._has_history(watcher)]
             if any(map(self._has_history, watchers)):
                 readable.append(revision)
         for watcher in lost[:watchers_max]:
-            if watcher.state is WatchState.UNSYNCED:  # unless a sink has just cancelled it
-                self.cancel(watcher)
+            self.flush()
+            if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
+                self._move(watcher, Cause.COMPACTED, watcher.next_revision)
                 watcher.sink.compacted(watcher, compact_revision)
-        return [revision for revision in readable if revision in self._unsynced]
+        return [revision for revision in readable if revision in self._watchers.unsynced]
 
     def _readers_at(self, revision: int) -> Iterable[Watcher]:
-        return filter(self._has_history, self._unsynced.get(revision, ()))
+        return filter(self._has_history, self._watchers.unsynced.get(revision, ()))
 
     def _has_history(self, watcher: Watcher) -> bool:
         """Whether the store still has all revisions that the watcher needs."""
@@ -508,19 +485,12 @@ class WatchHub:
             watcher.is_quiet = False
             self.delivered_events += len(events)
             self.delivered_responses += 1
-        if watcher.state is not WatchState.UNSYNCED:
+        if watcher.state is not WatcherState.UNSYNCED:
             return  # cancelled by the sink
         if not accepted:
-            self._remove(watcher)
-            self._set_victim(watcher)
-        elif last == self._revision:
-            self._remove(watcher)
-            self._release(watcher)
-            self._set_synced(watcher)
+            self._move(watcher, Cause.REFUSED, watcher.next_revision)
         else:
-            _discard(self._unsynced, watcher.next_revision, watcher)  # it keeps its position in `_arrivals`
-            watcher.next_revision = last + 1
-            self._set_unsynced(watcher)
+            self._move(watcher, Cause.CAUGHT_UP if last == self._revision else Cause.READ_SOME, last + 1)
 
     def hold_back(self, sink: WatchSink) -> None:
         """Delay compactions for the watchers whose responses `sink` refuses, until `resume` is called.
@@ -532,8 +502,8 @@ class WatchHub:
     def resume(self, sink: WatchSink) -> None:
         """Let a sink's blocked (victim) watchers catch up, because it accepts responses again."""
         self._held_back.discard(sink)
-        for watcher in self._victims.pop(sink, ()):
-            self._set_unsynced(watcher)
+        for watcher in list(self._watchers.victims.get(sink, ())):
+            self._move(watcher, Cause.RESUMED, watcher.next_revision)
 
     def restore(self, store: WatchableStore) -> None:
         """Switch to the store of a received snapshot. Watchers read the missed revisions from it."""
@@ -541,19 +511,20 @@ class WatchHub:
         self.flush()
         while self._passes:
             self._passes.pop().close()
-        for hold in self._holders:  # these holds belong to the old store
+        for hold in self._watchers.holds:  # these holds belong to the old store
             hold.is_broken = True
             hold.release()
-        behind = self._take_synced()
-        for watcher in behind:
-            watcher.next_revision = self._revision + 1
-        for revision in [revision for revision in self._waiting if revision <= store.revision]:
-            behind += self._waiting.pop(revision)
+        self._close_pending()
+        watchers, first_missed = self._watchers, self._revision + 1
         self._store = store
         self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
         self._revision = store.revision
-        for watcher in behind:
-            self._set_unsynced(watcher)
+        for watcher in watchers.synced.watchers():
+            self._move(watcher, Cause.SNAPSHOT, first_missed)
+        watchers.synced = WatcherIndex()
+        for revision in [revision for revision in watchers.waiting if revision <= store.revision]:
+            for watcher in list(watchers.waiting[revision]):
+                self._move(watcher, Cause.SNAPSHOT, revision)
 
     # Progress responses.
 
@@ -572,7 +543,7 @@ class WatchHub:
         count = newest = 0
         for watcher in check.watchers:
             count += 1
-            if not self._is_current(watcher):
+            if watcher.state is not WatcherState.SYNCED or watcher.start_revision > self._revision:
                 check.done(None)
                 return 1 + count // 16
             newest = max(newest, watcher.next_revision - 1)
@@ -589,97 +560,12 @@ class WatchHub:
             The number of streams whose interval has ended.
         """
         self.flush()
-        self._synced.sweep(self._rows_max)
-        due_at = self._progress_due_at
-        for watcher in self._new_progress_watchers:
-            due_at[watcher] = now + self._progress_interval_s
-        self._new_progress_watchers.clear()
-        due: list[Watcher] = []
-        for watcher, at in due_at.items():
-            if at > now or len(due) == self._rows_max:
-                break  # the next tick handles the rest
-            due.append(watcher)
-        for watcher in due:
-            if due_at.pop(watcher, None) is None:
-                continue  # cancelled by a sink earlier in this loop
-            due_at[watcher] = now + self._progress_interval_s
+        self._watchers.synced.sweep(self._rows_max)
+        for watcher in self._watcher_timers.restart_expired(now, self._rows_max):
             if watcher.is_quiet:
                 self.request_progress((watcher,), partial(_send_progress, watcher))
             watcher.is_quiet = True
-        return self._end_intervals(now)
-
-    def _end_intervals(self, now: float) -> int:
-        ended = []
-        for sink, end in self._intervals.items():
-            if end > now:
-                break
-            ended.append(sink)
-        for sink in ended:  # re-inserted below, to keep the dict in deadline order
-            del self._intervals[sink]
-        for sink in (*ended, *self._new_streams):
-            self._intervals[sink] = now + self._progress_interval_s
-        self._new_streams.clear()
-        return len(ended)
-
-    # States of watchers.
-
-    def _is_current(self, watcher: Watcher) -> bool:
-        return watcher.state is WatchState.SYNCED and watcher.start_revision <= self._revision
-
-    def _set_synced(self, watcher: Watcher) -> None:
-        group = self._synced.group_of(watcher) if self._pending else None
-        if group is not None and group in self._pending:
-            self._close_group(group)  # the watcher must not receive events of earlier revisions
-        watcher.state = WatchState.SYNCED
-        watcher.next_revision = self._revision + 1
-        self._synced.add(watcher)
-
-    def _set_unsynced(self, watcher: Watcher) -> None:
-        is_first = not self._arrivals
-        self._arrivals[watcher] = None
-        watcher.state = WatchState.UNSYNCED
-        self._unsynced.setdefault(watcher.next_revision, {})[watcher] = None
-        if is_first:
-            self.on_unsynced()
-
-    def _remove(self, watcher: Watcher) -> None:
-        """Remove a watcher from the collection that tracks its current state."""
-        match watcher.state:
-            case WatchState.SYNCED:
-                self._synced.remove(watcher)
-            case WatchState.WAITING:
-                _discard(self._waiting, watcher.start_revision, watcher)
-            case WatchState.UNSYNCED:
-                _discard(self._unsynced, watcher.next_revision, watcher)
-                del self._arrivals[watcher]
-            case WatchState.VICTIM:
-                _discard(self._victims, watcher.sink, watcher)
-            case WatchState.CLOSED:
-                pass
-
-    def _release(self, watcher: Watcher) -> None:
-        """Release a watcher's hold, so that compactions no longer wait for it."""
-        hold, watcher.hold = watcher.hold, None
-        if hold is not None:
-            self._holders[hold] -= 1
-            if not self._holders[hold]:
-                del self._holders[hold]
-                hold.release()
-
-    def _set_victim(self, watcher: Watcher) -> None:
-        watcher.state = WatchState.VICTIM
-        self._victims.setdefault(watcher.sink, {})[watcher] = None
-        revision = watcher.next_revision - 1
-        if (
-            watcher.sink in self._held_back
-            and watcher.hold is None
-            and revision >= self._store.compact_revision
-        ):
-            hold = next(reversed(self._holders), None)  # watchers blocked on the same event share a hold
-            if hold is None or hold.is_broken or hold.revision != revision:
-                hold = self._store.hold(revision)
-            watcher.hold = hold
-            self._holders[hold] = self._holders.get(hold, 0) + 1
+        return len(self._stream_timers.restart_expired(now, self.streams))
 
 
 def _do_nothing() -> None:
@@ -693,11 +579,4 @@ def _send_progress(watcher: Watcher, revision: int | None) -> None:
 
 def _lacks_only_later(watcher: Watcher, revision: int) -> bool:
     """Whether an unsynced watcher fell behind after `revision`, and so gets `revision` from the outbox."""
-    return watcher.state is WatchState.UNSYNCED and watcher.next_revision > revision
-
-
-def _discard(groups: dict[K, dict[Watcher, None]], key: K, watcher: Watcher) -> None:
-    group = groups[key]
-    del group[watcher]
-    if not group:
-        del groups[key]
+    return watcher.state is WatcherState.UNSYNCED and watcher.next_revision > revision

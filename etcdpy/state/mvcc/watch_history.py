@@ -12,7 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fields
-from etcdpy.state.mvcc.watcher import WatchState
+from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 
 if TYPE_CHECKING:
@@ -175,7 +175,7 @@ class HistoryPass:
                     rows = 0
                     yield True
                 revision = watcher.next_revision
-                if watcher.state is not WatchState.UNSYNCED or revision > self.last + 1:
+                if watcher.state is not WatcherState.UNSYNCED or revision > self.last + 1:
                     continue
                 if revision not in batches:
                     batches[revision] = self._events_from(group, revision)

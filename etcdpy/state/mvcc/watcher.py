@@ -1,9 +1,9 @@
-"""`Watcher`, and the two interfaces that the watch hub depends on: the event sink and the store."""
+"""`Watcher` with its states and transitions, and the hub's two interfaces: the event sink and the store."""
 
 from __future__ import annotations
 
-from enum import Enum, auto
-from typing import TYPE_CHECKING, Protocol
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.state.mvcc.errors import MvccError
 
@@ -13,6 +13,70 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watch_events import EncodedEvents
+
+
+class WatcherState(IntEnum):
+    """How a watcher receives its events."""
+
+    NEW = auto()  # not yet added to the hub
+    WAITING = auto()  # its start revision is still ahead
+    SYNCED = auto()  # receives each revision as it is published
+    UNSYNCED = auto()  # `WatchHub.catch_up` reads its missed events from the store
+    VICTIM = auto()  # receives nothing, because its sink has refused a response
+    CLOSED = auto()
+
+
+class Cause(IntEnum):
+    """What changes the state of a watcher."""
+
+    START_IN_PAST = auto()  # its start revision is already published
+    START_NOW = auto()  # its start revision is 0, or the next one to be delivered
+    START_IN_FUTURE = auto()
+    DEFERRED = auto()  # a revision that it may need has more events or watchers than one step can serve
+    SNAPSHOT = auto()  # a snapshot has replaced the store, and has revisions that it may need
+    READ_SOME = auto()  # it has received some of its missed revisions
+    CAUGHT_UP = auto()  # it has received all of them
+    COMPACTED = auto()  # its next revision is compacted
+    REFUSED = auto()  # its sink has refused a response
+    RESUMED = auto()  # its sink accepts responses again
+    CANCELLED = auto()
+
+
+# Every permitted transition: state -> cause -> next state. `WatchHub._move` enforces it. A lagging watcher is
+# synced again only after it has read every missed revision, so no event is lost or repeated.
+TRANSITIONS: Final[dict[WatcherState, dict[Cause, WatcherState]]] = {
+    WatcherState.NEW: {
+        Cause.START_IN_PAST: WatcherState.UNSYNCED,
+        Cause.START_NOW: WatcherState.SYNCED,
+        Cause.START_IN_FUTURE: WatcherState.WAITING,
+    },
+    WatcherState.WAITING: {
+        Cause.START_NOW: WatcherState.SYNCED,
+        Cause.DEFERRED: WatcherState.UNSYNCED,
+        Cause.SNAPSHOT: WatcherState.UNSYNCED,
+        Cause.CANCELLED: WatcherState.CLOSED,
+    },
+    WatcherState.SYNCED: {
+        Cause.DEFERRED: WatcherState.UNSYNCED,
+        Cause.SNAPSHOT: WatcherState.UNSYNCED,
+        Cause.REFUSED: WatcherState.VICTIM,
+        Cause.CANCELLED: WatcherState.CLOSED,
+    },
+    WatcherState.UNSYNCED: {
+        Cause.READ_SOME: WatcherState.UNSYNCED,
+        Cause.CAUGHT_UP: WatcherState.SYNCED,
+        Cause.REFUSED: WatcherState.VICTIM,
+        Cause.COMPACTED: WatcherState.CLOSED,
+        Cause.CANCELLED: WatcherState.CLOSED,
+    },
+    WatcherState.VICTIM: {
+        Cause.RESUMED: WatcherState.UNSYNCED,
+        Cause.CANCELLED: WatcherState.CLOSED,
+    },
+    WatcherState.CLOSED: {
+        Cause.CANCELLED: WatcherState.CLOSED,
+    },
+}
 
 
 class EmptyWatchRange(MvccError):
@@ -66,16 +130,6 @@ class WatchSink(Protocol):
         """Send a progress response: the watcher has all events up to `revision`."""
 
 
-class WatchState(Enum):
-    """The delivery state of a watcher. `mvcc.watch` describes each state."""
-
-    SYNCED = auto()
-    WAITING = auto()
-    UNSYNCED = auto()
-    VICTIM = auto()
-    CLOSED = auto()
-
-
 class Watcher:
     """One watch on one sink. Created by `WatchHub.watch`, and read-only outside the hub.
 
@@ -125,7 +179,7 @@ class Watcher:
         self.filters = filters
         self.fragment = fragment
         self.group_key = (key, range_end, prev_kv, filters)
-        self.state = WatchState.CLOSED
+        self.state = WatcherState.NEW
         self.next_revision = start_revision
         self.is_quiet = True
         self.hold: ReadHold | None = None

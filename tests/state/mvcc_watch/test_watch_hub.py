@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.state.mvcc import watch, watch_history
-from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub, WatchState
+from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
+from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -123,7 +124,7 @@ def test_prev_kv_is_missing_after_a_compaction(store: Any, hub: WatchHub, put: W
 
 def test_watcher_with_a_future_start_revision_waits_for_it(hub: WatchHub, put: Write, sink: Any) -> None:
     watcher = hub.watch(b"a", start_revision=4, watch_id=1, sink=sink)
-    assert watcher.state is WatchState.WAITING
+    assert watcher.state is WatcherState.WAITING
     put(b"a")
     put(b"a")
     assert sink.keys(1) == []
@@ -213,7 +214,7 @@ def test_victim_resumes_at_the_refused_revision(hub: WatchHub, put: Write, sink:
     watcher = hub.watch(b"a", watch_id=1, sink=sink)
     for _ in range(3):
         put(b"a")
-    assert watcher.state is WatchState.VICTIM
+    assert watcher.state is WatcherState.VICTIM
     assert hub.slow_watchers == 1
     hub.catch_up()
     assert sink.keys(1) == [(2, [b"a"])]
@@ -234,7 +235,7 @@ def test_watcher_with_a_compacted_start_revision_is_cancelled(
     hub.watch(b"a", start_revision=3, watch_id=2, sink=sink)
     hub.catch_up()
     assert sink.compactions == [(1, 3)]
-    assert gone.state is WatchState.CLOSED
+    assert gone.state is WatcherState.CLOSED
     assert sink.keys(1) == []
     assert sink.keys(2) == [(5, [b"a", b"a", b"a"])]
     hub.cancel(gone)
@@ -255,6 +256,18 @@ def test_victim_is_cancelled_if_its_history_is_compacted(
     assert sink.keys(1) == []
 
 
+def test_a_transition_that_is_not_in_the_table_fails_and_changes_nothing(hub: WatchHub, sink: Any) -> None:
+    watcher = hub.watch(b"a", watch_id=1, sink=sink)
+    with pytest.raises(AssertionError, match=r"SYNCED\) has no transition for RESUMED"):
+        hub._move(watcher, Cause.RESUMED, 1)
+    assert (watcher.state, hub.synced_watchers, hub.slow_watchers) == (WatcherState.SYNCED, 1, 0)
+
+
+def test_the_table_has_every_state_and_cause() -> None:
+    assert set(TRANSITIONS) == set(WatcherState)
+    assert {cause for row in TRANSITIONS.values() for cause in row} == set(Cause)
+
+
 def test_cancel_in_every_state(hub: WatchHub, put: Write, sink: Any, sink_type: Any) -> None:
     put(b"a")
     blocked = sink_type(capacity=0)
@@ -265,7 +278,10 @@ def test_cancel_in_every_state(hub: WatchHub, put: Write, sink: Any, sink_type: 
         hub.watch(b"a", watch_id=4, sink=blocked),
     ]
     put(b"a")
-    assert {watcher.state for watcher in watchers} == set(WatchState) - {WatchState.CLOSED}
+    assert {watcher.state for watcher in watchers} == set(WatcherState) - {
+        WatcherState.NEW,
+        WatcherState.CLOSED,
+    }
     for watcher in watchers + watchers:
         hub.cancel(watcher)
     sink.responses.clear()
@@ -381,7 +397,7 @@ def test_callback_for_the_first_unsynced_watcher(hub: WatchHub, put: Write, sink
     put(b"a")
     assert calls == [1]
     hub.resume(sink)
-    assert calls == [1, 1]
+    assert calls == [1, 3]  # one call for three resumed watchers
 
 
 @pytest.fixture

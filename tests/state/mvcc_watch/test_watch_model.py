@@ -17,7 +17,8 @@ from hypothesis.stateful import (
 )
 
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-from etcdpy.state.mvcc.watch import Watcher, WatchHub, WatchState
+from etcdpy.state.mvcc.watch import Watcher, WatchHub
+from etcdpy.state.mvcc.watcher import WatcherState
 from tests.support.groups import examples
 
 if TYPE_CHECKING:
@@ -139,21 +140,21 @@ class WatchMachine(RuleBasedStateMachine):
             pass
         assert not self.store.holds
         self.all_watchers_received_their_events()
-        behind = {WatchState.UNSYNCED, WatchState.VICTIM}
+        behind = {WatcherState.UNSYNCED, WatcherState.VICTIM}
         assert not [watcher for watcher in self.all if watcher.state in behind]
         assert self.hub.slow_watchers == 0
 
     def check(self, watcher: Watcher) -> None:
         compacted_ids = [watch_id for watch_id, _ in watcher.sink.compactions]  # type: ignore[attr-defined]  # our sink
-        assert compacted_ids.count(watcher.watch_id) == (watcher.state is WatchState.CLOSED)
+        assert compacted_ids.count(watcher.watch_id) == (watcher.state is WatcherState.CLOSED)
         due_to = watcher.next_revision
-        if watcher.state in (WatchState.SYNCED, WatchState.WAITING):
+        if watcher.state in (WatcherState.SYNCED, WatcherState.WAITING):
             due_to = self.store.revision + 1
-        elif watcher.state is WatchState.CLOSED:
+        elif watcher.state is WatcherState.CLOSED:
             assert due_to < self.store.compact_revision
         due = self.due(watcher, due_to)
         received = self.received(watcher)
-        if self.hub.pending_revisions and watcher.state in (WatchState.SYNCED, WatchState.UNSYNCED):
+        if self.hub.pending_revisions and watcher.state in (WatcherState.SYNCED, WatcherState.UNSYNCED):
             due = due[: len(received)]  # The rest is not delivered yet.
         assert [(revision, event.kv.key, event.type) for revision, event in received] == [
             (revision, event.key, event.type) for revision, event in due

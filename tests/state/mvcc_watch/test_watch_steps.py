@@ -8,8 +8,8 @@ from etcdpy.proto.wire.kv_requests import DecodedDelete
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store, WatchHub
-from etcdpy.state.mvcc.watch import WatchState
 from etcdpy.state.mvcc.watch_history import WATCHER_ROWS
+from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.storage.backend import Backend
 
 pytestmark = pytest.mark.patches
@@ -93,7 +93,7 @@ def test_large_revision_is_read_once_and_delivered_whole(state, sink):
 def test_watchers_of_other_keys_stay_synced(state, sink):
     others = [state.hub.watch(key, end, watch_id=1, sink=sink) for key, end in [(b"a", b"k/"), (b"z", b"")]]
     state.delete_all()
-    assert {watcher.state for watcher in others} == {WatchState.SYNCED}
+    assert {watcher.state for watcher in others} == {WatcherState.SYNCED}
     assert not state.hub.has_unsynced
 
 
