@@ -73,8 +73,6 @@ class RangeReader:
         self._limit: int = max(request.limit, 0)
         self._scan_limit = self._limit
         self._is_page = revision > 0 and self._limit > 0
-        # When sorting by value, etcd reads whole key-values, so even a keys-only response includes leases.
-        self._with_lease: bool = self._keys_only and request.sort_target == _VALUE
         self._scan: IndexScan | None = None
         self._counter: RangeCount | None = None
         self._ranking: Ranking | None = None
@@ -276,9 +274,11 @@ class RangeReader:
         self.rows += len(entries)
 
     def _without_values(self, entries: list[bytes], bytes_max: int) -> list[bytes]:
+        # When sorting by value, etcd reads whole key-values, so even a keys-only response includes leases.
+        with_lease: bool = self._request.sort_target == _VALUE
         kvs: list[bytes] = []
         for place, entry in enumerate(entries):
-            kv = encode_without_value(self._keys[place], entry, self._with_lease)
+            kv = encode_without_value(self._keys[place], entry, with_lease)
             kvs.append(kv)
             bytes_max -= len(kv)
             if bytes_max <= 0:

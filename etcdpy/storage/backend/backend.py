@@ -15,7 +15,7 @@ stays frozen, reads continue, and `retry_flush` writes it later.
 from collections.abc import Callable
 from pathlib import Path
 from time import perf_counter
-from typing import Final, Self
+from typing import Self
 
 import lmdb
 
@@ -44,18 +44,12 @@ from etcdpy.storage.backend.errors import (
     translate,
 )
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
+from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushSchedule
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK, Row, put_long
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.volume import Spare
-
-# A write to a random key in a large store dirties one or two pages; larger batches dirty fewer per write. So
-# the committer pauses after each batch for this multiple of the batch's write time. The pause is capped,
-# because a longer one means more of the log to replay after a crash.
-PAUSE_RATIO: Final = 4
-PAUSE_S_MAX: Final = 0.25
-OPERATIONS_MAX: Final = 100_000
 
 CallSoon = Callable[[Callable[[], None]], object]
 
@@ -88,8 +82,6 @@ class Backend(Layers):
         super().__init__(self.database)
         self.path = path
         self.metrics = BackendMetrics() if metrics is None else metrics
-        self.batch_interval_s = batch_interval_s
-        self.batch_operations_max = batch_operations_max
         self._on_failure = on_failure
         self.failure: BackendError | None = None
         """The error that has stopped all writes, or None."""
@@ -103,9 +95,6 @@ class Backend(Layers):
         self.lack_of_room: VolumeFull | None = None
         self._postponed: Done | None = None  # callback of the flush that waits for `retry_flush`
         self._impatient: list[Done] = []  # callbacks passed to `flush_unless_full`
-        self._flushed_at = 0.0
-        self._pause_s = 0.0
-        self._frozen_batches = 0
         self.flushed_batches = 0
         """Number of batches flushed so far."""
         self._observer: Callable[[Database], None] | None = None
@@ -116,7 +105,7 @@ class Backend(Layers):
         except (BackendCorrupt, lmdb.Error):
             self._close_database()
             raise
-        self._flushed_index = self.consistent_index
+        self._schedule = FlushSchedule(batch_interval_s, batch_operations_max, self.consistent_index)
         self._committer = None if call_soon is None else Committer(call_soon)
         self._defragmenter = Defragmenter(path, map_bytes, self._committer)
 
@@ -217,22 +206,14 @@ class Backend(Layers):
     def should_flush(self, now: float) -> bool:
         """Whether a flush is due: after enough operations, or after the interval if anything has changed.
 
-        If the result is True, the caller must flush now, because this call restarts the interval. A slow disk
-        leads to longer pauses and larger batches.
+        If the result is True, the caller must flush now, because this call restarts the interval.
         """
         if self._flushing or self.failure is not None:
             return False
         operations = self._open.shelved  # inlines `Batch.operations`
         for values in self._open_values:
             operations += len(values)
-        since = now - self._flushed_at
-        if operations >= self.batch_operations_max and since >= self._pause_s:
-            self._flushed_at = now
-            return True
-        if since < max(self.batch_interval_s, self._pause_s) and operations < OPERATIONS_MAX:
-            return False
-        self._flushed_at = now
-        return operations > 0 or self.consistent_index != self._flushed_index
+        return self._schedule.is_due(now, operations, self.consistent_index)
 
     def flush(self, done: Done = ignore) -> None:
         """Write all pending changes in the committer thread.
@@ -272,8 +253,7 @@ class Backend(Layers):
             if error is not None and error is self.lack_of_room:
                 self._frozen.extend(self._open)
                 self._frozen.seal(self.consistent_index, self.consistent_term)
-                self._open = Batch()
-                self._use_batches()
+                self._set_batches(Batch(), self._frozen)
                 error = None
             done(error)
 
@@ -320,7 +300,7 @@ class Backend(Layers):
                     database.trim()
                     if not self._make_room(copy):
                         raise
-            self._pause_s = min(PAUSE_RATIO * (perf_counter() - began), PAUSE_S_MAX)
+            self._schedule.record_write(perf_counter() - began)
             if copy is not None:
                 copy.follow(batch)
 
@@ -372,7 +352,7 @@ class Backend(Layers):
         self._freeze()
         if kept is not None:
             self._open.exchange(self._frozen, kept)
-            self._use_batches()
+            self._set_batches(self._open, self._frozen)
         self._reader.close()  # lets each transaction reuse the pages that earlier ones freed
         try:
             write_in_parts(self.database, self._frozen)
@@ -418,12 +398,9 @@ class Backend(Layers):
     def _freeze(self) -> None:
         """Freeze the open batch for writing, and start a new open batch."""
         assert not self._flushing, "one batch is written at a time"
-        self._frozen = self._open
-        self._open = Batch()
-        self._use_batches()
+        self._set_batches(Batch(), self._open)
         self._frozen.seal(self.consistent_index, self.consistent_term)
         self._flushing = True
-        self._frozen_batches += 1
 
     def _flushed(self, batch: Batch, done: Done, error: BackendError | None) -> None:
         """Handle the committer's result: finish the flush, call `done`, and start any queued flush."""
@@ -455,12 +432,11 @@ class Backend(Layers):
         if error is not None:
             self.fail(error)
             return
-        self._flushed_index = self._frozen.consistent_index or self._flushed_index
-        self.flushed_batches = self._frozen_batches
+        self._schedule.flushed_index = self._frozen.consistent_index or self._schedule.flushed_index
+        self.flushed_batches += 1
         if self._committer is not None and self._frozen.operations > OPERATIONS_MAX:
             self._committer.submit(self._frozen.discard, ignore)
-        self._frozen = Batch()
-        self._use_batches()
+        self._set_batches(self._open, Batch())
         self._renew_reader()
 
     def fail(self, error: BackendError) -> None:

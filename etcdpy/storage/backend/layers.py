@@ -25,10 +25,8 @@ class Layers:
     """
 
     def __init__(self, database: Database) -> None:
-        self._open = Batch()
-        self._frozen = Batch()
         self._hidden: Batch | None = None  # the inactive open batch while writes are staged
-        self._use_batches()
+        self._set_batches(Batch(), Batch())
         self._read_from(database)
 
     # ---- reads and writes
@@ -173,8 +171,8 @@ class Layers:
         hidden = self._hidden
         assert hidden is not None, "no writes are staged"
         self._open.shelve()
-        self._hidden, self._open = self._open, hidden
-        self._use_batches()
+        self._hidden = self._open
+        self._set_batches(hidden, self._frozen)
 
     def end_staging(self) -> None:
         """Make the staged batch, which must be active, the only open batch."""
@@ -190,11 +188,13 @@ class Layers:
         self._reader = database.reader()
         self._read = self._reader.read
 
-    def _use_batches(self) -> None:
-        """Refresh the references to the open and frozen batches that `get` caches."""
-        self._open_values = self._open.values
-        self._frozen_values = self._frozen.values
-        self._has_shelves = self._open.shelved + self._frozen.shelved > 0
+    def _set_batches(self, open_batch: Batch, frozen: Batch) -> None:
+        """Install the open and frozen batches, and the references into them that `get` caches."""
+        self._open: Batch = open_batch
+        self._frozen: Batch = frozen
+        self._open_values = open_batch.values
+        self._frozen_values = frozen.values
+        self._has_shelves = open_batch.shelved + frozen.shelved > 0
 
     def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
         """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""

@@ -1,0 +1,41 @@
+"""Decide when the open batch is flushed: after enough operations or time, and not too often."""
+
+from typing import Final
+
+# A write to a random key in a large store dirties one or two pages; larger batches dirty fewer per write. So
+# the committer pauses after each batch for this multiple of the batch's write time. The pause is capped,
+# because a longer one means more of the log to replay after a crash.
+PAUSE_RATIO: Final = 4
+PAUSE_S_MAX: Final = 0.25
+# A batch of this many operations is flushed even during the pause.
+OPERATIONS_MAX: Final = 100_000
+
+
+class FlushSchedule:
+    """The timing of one backend's flushes. A slow disk leads to longer pauses and larger batches.
+
+    Attributes:
+        flushed_index: the consistent index that is on disk.
+    """
+
+    def __init__(self, interval_s: float, operations_max: int, flushed_index: int) -> None:
+        self.flushed_index = flushed_index
+        self._interval_s = interval_s
+        self._operations_max = operations_max
+        self._flushed_at = 0.0
+        self._pause_s = 0.0
+
+    def is_due(self, now: float, operations: int, consistent_index: int) -> bool:
+        """Whether a batch with these changes must be flushed now. If so, the interval restarts."""
+        since = now - self._flushed_at
+        if operations >= self._operations_max and since >= self._pause_s:
+            self._flushed_at = now
+            return True
+        if since < max(self._interval_s, self._pause_s) and operations < OPERATIONS_MAX:
+            return False
+        self._flushed_at = now
+        return operations > 0 or consistent_index != self.flushed_index
+
+    def record_write(self, duration_s: float) -> None:
+        """Set the pause after a batch whose write took `duration_s`."""
+        self._pause_s = min(PAUSE_RATIO * duration_s, PAUSE_S_MAX)
