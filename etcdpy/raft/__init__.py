@@ -4,17 +4,6 @@ The caller feeds a `RawNode` with ticks, messages and proposals. The node return
 entries to persist, messages to send and committed entries to apply. The caller does that work, then calls
 `advance`. The same input always gives the same output, so the simulator can replay a run.
 
-Role transitions (without pre-vote, an election timeout leads directly to candidate):
-
-    from            event                                           to
-    any but leader  election timeout, if it is a voter              pre-candidate
-    pre-candidate   a quorum grants the pre-vote                    candidate
-    follower        TIMEOUT_NOW, or an early pre-vote succeeds      candidate
-    candidate       a quorum grants the vote                        leader
-    (pre-)candidate vote lost, or message from the term's leader    follower
-    leader          no quorum for an election timeout (CheckQuorum) follower
-    any             higher term (exceptions: `Core._check_term`)    follower
-
 Invariants:
 
 - The term and the commit index never decrease, and a committed entry is never replaced.
@@ -23,8 +12,18 @@ Invariants:
 - At most one `Ready` is outstanding, and a leader accepts one configuration change at a time.
 - Messages from the network pass `codec.check_message` first, so a failed assertion is always our bug.
 
-Read `raw_node` first, then `messages.Ready` and `core`, which holds the state and the rules for all roles.
-`follower`, `election`, `early_election` and `leader` have the message handlers. `log`, `tracker`,
-`confchange` and `read_only` have the data structures. `codec` converts to and from etcd's wire format, with
-`fast_decoding` as its fast path. Other packages use `raw_node`, `messages`, `codec`, `config` and `errors`.
+Read `raw_node` first. Other packages use only it, `messages`, `codec`, `config` and `errors`.
+
+    raw_node        the interface: input methods, `ready` and `advance`
+    messages        entries, messages, configurations and `Ready`
+    core            a member's state, the term rules, and the table of role transitions
+    follower        appends, heartbeats and snapshots from the leader; forwarding to it
+    election        campaigns, pre-votes and votes
+    early_election  replacing a leader whose process has exited, before the election timeout
+    leader          proposals, replication, the commit rule, heartbeats, reads, leadership transfer
+    log             the entries in memory, and the saved, commit and applied indexes
+    tracker         quorums, and each follower's progress and flow control
+    confchange      adding, promoting and removing one member
+    read_only       heartbeat rounds, and the linearizable reads that wait for them
+    codec           etcd's wire format, and the checks of received messages
 """

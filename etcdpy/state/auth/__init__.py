@@ -1,7 +1,15 @@
 """Authentication and authorization: users, roles, permissions and tokens.
 
 `AuthStore` is the replicated state and checks permissions. The server and the client port identify the user
-of each request and call these checks.
+of each request and call these checks. Read `store` first.
+
+    store             users and roles, changes to them, and the permission checks
+    ranges            whether a user's permissions cover a key range
+    tokens            simple tokens, and the parsing of `--auth-token`
+    jwt_tokens        signed tokens and their keys
+    passwords         bcrypt hashes and their cost
+    inverted_ranges   etcd's result for a range that ends before its start
+    permission_order  etcd's order of a role's permissions
 """
 
 from etcdpy.state.auth.errors import (

@@ -1,4 +1,16 @@
-"""Cluster membership: members, their URLs and ids, the cluster version, and changes to them."""
+"""Cluster membership: members, their URLs and ids, the cluster version, and changes to them.
+
+Nothing here sends a request. Read `membership` first.
+
+    membership  the replicated member list: checking and applying changes, learners, downgrades
+    member      one member and its JSON form
+    bootstrap   the members of a new or joined cluster, from `--initial-cluster`
+    urls        parsing, checking and comparing URLs
+    ids         how member and cluster ids are derived
+    version     the choice of the cluster version
+    v2_format   the membership in Raft snapshots and in old log entries
+    founding    the report that members started with `--join` exchange
+"""
 
 from etcdpy.state.cluster.ids import cluster_id, format_id, member_id, parse_id
 from etcdpy.state.cluster.member import MalformedMember, Member

@@ -17,7 +17,11 @@ Invariants:
 - Time during which the leader could not process renewals extends the deadlines, up to a limit.
 - A key is attached to at most one lease. Attachments are stored by `mvcc` and loaded at startup.
 
-Read `lessor` first. `deadlines` is its priority queue, and `stalls` computes the extensions.
+Read `lessor` first.
+
+    lessor     grants, renewals, revocations, expiry, checkpoints and attached keys
+    deadlines  the priority queue of deadlines
+    stalls     how much a stalled leader extends the deadlines
 """
 
 from etcdpy.state.lease.errors import (

@@ -1,28 +1,34 @@
 """The multi-version key-value store (MVCC): ranges, transactions, compaction, hashes and watches.
 
 Every transaction that writes gets the next *revision*, and old values stay readable until a compaction
-removes them. The data lives in backend buckets:
-
-    KEY          revision -> KeyValue or tombstone: one *record* per change, as in etcd
-    INDEX        key -> its newest *index entry* (revision and metadata)
-    LINKS        revision -> the index entry that it replaced
-    COUNTS       key range -> number of live keys
-    ATTACHMENTS  lease id and key
+removes them. The KEY bucket has one *record* per change, as in etcd. INDEX, LINKS, COUNTS and ATTACHMENTS are
+derived from it, and are rebuilt when a snapshot is imported.
 
 Invariants:
 
 - Writes are deterministic: the same Raft entries produce the same KEY bytes on every member, and in etcd.
-- Records are only appended or compacted away, never modified. The other four buckets are derived from KEY,
-  and are rebuilt when a snapshot is imported.
+- Records are only appended or compacted away, never modified.
 - One write transaction is open at a time. It cannot be rolled back, so the caller validates first.
 - The store runs on the event loop. Long operations run in *steps* of a bounded number of rows, and a read in
   steps stays at one revision. Its `ReadHold` delays any compaction that would remove its records. If the
   delay gets too long or space runs short, the compaction proceeds and the read fails.
 - A watcher receives every event once and in revision order, or is cancelled if its history is compacted.
 
-Read `store` first, then `txn` for writes and `key_index` for the index format. `range_reader` executes Range
-requests, `compaction` removes old records, `hash` computes the hashes that members compare, `watch` delivers
-events, and `record_import` loads a snapshot.
+Read `store` first.
+
+    store            revisions, reads of single keys, and the entry point to the rest
+    txn              puts and deletes
+    key_index        finding a key's record at a revision (INDEX, LINKS), and a lease's keys (ATTACHMENTS)
+    range_reader     Range requests; `ranking` sorts and filters, and `range_cache` keeps responses
+    key_counts       the number of keys in a range without reading them (COUNTS)
+    compaction       removing old records, and the holds that delay it
+    hash             the hashes that members compare; `compaction_hash` has those of compactions
+    watch            the hub: delivering events and progress responses, and scheduling catch-up
+    watcher          a watcher's states, and the table of their transitions
+    watcher_index    finding the watchers of a key
+    watch_history    reading past events for lagging watchers
+    record_import    loading and validating the records of a snapshot
+    usage_scan       measuring the space used under a prefix
 """
 
 from etcdpy.state.mvcc.errors import Compacted, CorruptStore, FutureRevision, MvccError

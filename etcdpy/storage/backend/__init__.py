@@ -19,9 +19,19 @@ Invariants:
   the batch stays frozen until a retry succeeds.
 - Defragmentation copies into a new file and renames it, so a crash leaves one complete file.
 
-Read `layers` first for reads and writes, then `backend` for flushes and `committer` for the LMDB side.
-`buckets` lists the buckets, `long_keys` works around LMDB's 511-byte key limit, and `tally` computes the size
-that counts toward the quota.
+Read `layers` first, then `backend`.
+
+    layers          reads and writes across the two batches and LMDB
+    backend         opening, closing and flushing, also on a full disk
+    flush_schedule  when a flush is due
+    committer       the thread that writes a batch to LMDB
+    buckets         the list of buckets
+    environment     creating, locking and mapping the file; `file_check` checks it for damage first
+    reader          consistent views and scans
+    long_keys       keys beyond LMDB's limit of 511 bytes
+    tally           the size that counts toward the quota
+    defragment      copying into a dense file while writes continue
+    residency       keeping the file in the page cache, and `--memory-mlock`
 """
 
 from etcdpy.storage.backend.backend import Backend

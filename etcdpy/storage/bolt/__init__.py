@@ -1,4 +1,10 @@
-"""Reads and writes bbolt database files, the format in which etcd stores its data and sends snapshots."""
+"""Reads and writes bbolt database files, the format in which etcd stores its data and sends snapshots.
+
+page           the page format
+reader         reading and checking an untrusted file
+writer         writing a file as one stream of pages
+snapshot_file  the digest at the end of a snapshot file, and `snapshot status`
+"""
 
 from etcdpy.storage.bolt.errors import BoltError, CorruptFile, NoSuchBucket, TruncatedFile
 from etcdpy.storage.bolt.page import is_database

@@ -17,8 +17,16 @@ Invariants:
 - One thread at a time writes. Other threads read only entries that are committed and saved.
 - All I/O goes through `Files`, so tests and the simulator can substitute a disk that crashes.
 
-Read `log` first. `record` has the byte format, `segment` the segment files, and `recovery` the replay at
-startup. `entry_reader` and `committed_reader` read entries back while the log is in use.
+Read `log` first.
+
+    log               appending, fsync, starting new segments and removing old ones
+    recovery          the replay at startup, and its consistency checks
+    torn_write        telling a torn final write from corruption
+    record            the bytes of a record, and the CRC chain
+    segment           naming, locking and preallocating segment files
+    snapshot_files    the `.snap` files
+    entry_reader      reading entries back for lagging followers; `committed_reader` does it for the backup
+    files             the file system interface
 """
 
 from etcdpy.storage.wal.entry_reader import EntryReader, EntryUnavailable
