@@ -25,8 +25,6 @@ from etcdpy.state.cluster.v2_format import (
     PublishedAttributes,
     decode_request,
     dump_store,
-    encode_attributes_request,
-    encode_version_request,
     load_store,
 )
 from etcdpy.state.cluster.version import Version
@@ -169,11 +167,9 @@ def test_malformed_stores_are_refused(store: object) -> None:
 
 def test_v2_requests_of_members_are_decoded() -> None:
     published = PublishedAttributes(0x8E9E, "q", ("http://127.0.0.1:1",))
-    method, path, value = encode_attributes_request(published)
-    assert (method, path) == ("PUT", "/0/members/8e9e/attributes")
-    assert value == '{"name":"q","clientURLs":["http://127.0.0.1:1"]}'
-    assert decode_request(method, path, value) == published
-    assert decode_request(*encode_version_request(Version(3, 5))) == Version(3, 5)
+    value = '{"name":"q","clientURLs":["http://127.0.0.1:1"]}'
+    assert decode_request("PUT", "/0/members/8e9e/attributes", value) == published
+    assert decode_request("PUT", "/0/version", "3.5.0") == Version(3, 5)
     assert decode_request("PUT", "/0/members/1/attributes", "{}") == PublishedAttributes(1, "", ())
 
 

@@ -33,11 +33,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 TTL_DEFAULT: Final = "5m"
-KNOWN_OPTIONS: Final = frozenset({"sign-method", "pub-key", "priv-key", "ttl"})
 
 _PASSWORD_ID: Final = "password_id"
 
-INVALID_METHOD: Final = "auth: invalid auth signature method"
 MISSING_KEY: Final = "auth: missing key data"
 KEY_MISMATCH: Final = "auth: public and private keys don't match"
 

@@ -121,21 +121,6 @@ def decode_request(method: str, path: str, value: str) -> PublishedAttributes | 
     raise MalformedStore(f"v2 request {method} {path} has no meaning here")
 
 
-def encode_attributes_request(published: PublishedAttributes) -> tuple[str, str, str]:
-    """Return (method, path, value) of the v2 request that publishes attributes to etcd 3.4 members."""
-    fields: dict[str, object] = {}
-    if published.name:
-        fields["name"] = published.name
-    if published.client_urls:
-        fields["clientURLs"] = list(published.client_urls)
-    path = f"/0/{MEMBERS}/{format_id(published.member_id)}/{ATTRIBUTES}"
-    return "PUT", path, go_json(fields).decode()
-
-
-def encode_version_request(version: Version) -> tuple[str, str, str]:
-    return "PUT", f"/0/{VERSION}", str(version)
-
-
 def _member_node(member: Member) -> dict[str, object]:
     path = f"/0/{MEMBERS}/{format_id(member.id)}"
     raft_fields: dict[str, object] = {"peerURLs": list(member.peer_urls)}

@@ -13,6 +13,7 @@ stays frozen, reads continue, and `retry_flush` writes it later.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from time import perf_counter
 from typing import Self
@@ -227,7 +228,9 @@ class Backend(Layers):
         elif self._flushing:
             self._waiting.append(done)
         elif self._committer is None:
-            done(self._try_flush())
+            with suppress(BackendError):  # the error becomes `failure`
+                self.flush_sync()
+            done(self.failure)
         else:
             self._freeze()
             self._submit_frozen(done)
@@ -278,14 +281,6 @@ class Backend(Layers):
             lambda: write(frozen), lambda error: self._flushed(frozen, done, error)
         )
 
-    def _try_flush(self) -> BackendError | None:
-        """Flush synchronously. Return the error instead of raising it."""
-        try:
-            self.flush_sync()
-        except BackendError as error:
-            return error
-        return None
-
     def _writer(self) -> Callable[[Batch], None]:
         """Return a function that writes a batch to the database, and to the copy during a defragmentation."""
         database, copy, metrics = self.database, self._defragmenter.copy, self.metrics
@@ -331,8 +326,12 @@ class Backend(Layers):
             if error is not None:
                 raise error
         self._freeze()
+        self._write_now(self._writer())
+
+    def _write_now(self, write: Callable[[Batch], None]) -> None:
+        """Write the frozen batch in this thread, and finish the flush."""
         try:
-            self._writer()(self._frozen)
+            write(self._frozen)
         except BackendError as failure:
             self._finish_flush(failure)
             raise
@@ -354,12 +353,7 @@ class Backend(Layers):
             self._open.exchange(self._frozen, kept)
             self._set_batches(self._open, self._frozen)
         self._reader.close()  # lets each transaction reuse the pages that earlier ones freed
-        try:
-            write_in_parts(self.database, self._frozen)
-        except BackendError as failure:
-            self._finish_flush(failure)
-            raise
-        self._finish_flush(None)
+        self._write_now(lambda batch: write_in_parts(self.database, batch))
 
     def append(self, bucket: int, rows: list[Row]) -> None:
         """Write sorted rows directly, bypassing the batch, to fill a new file. Raises BackendError."""
@@ -374,26 +368,21 @@ class Backend(Layers):
         tally = database.tally.copy()
         if bucket == Bucket.KEY:
             tally.add_rows(short)
-        try:
-            with database.env.begin(write=True) as txn:
-                if short:
-                    put_rows(txn, db, short)
-                if len(short) < len(rows):
-                    for key, value in rows:
-                        if len(key) > CHUNK:
-                            put_long(txn, bucket, db, database.tails, key, value)
-                tally.store(txn, database.buckets)
-        except lmdb.Error as error:
-            raise translate(error, self.path) from error
+        with explained(self.path), database.env.begin(write=True) as txn:
+            if short:
+                put_rows(txn, db, short)
+            if len(short) < len(rows):
+                for key, value in rows:
+                    if len(key) > CHUNK:
+                        put_long(txn, bucket, db, database.tails, key, value)
+            tally.store(txn, database.buckets)
         database.tally = tally
         self._renew_reader()
 
     def sync(self) -> None:
         """Fsync all flushes so far, for a backend that was opened with `sync=False`."""
-        try:
+        with explained(self.path):
             self.database.env.sync(True)
-        except lmdb.Error as error:
-            raise translate(error, self.path) from error
 
     def _freeze(self) -> None:
         """Freeze the open batch for writing, and start a new open batch."""

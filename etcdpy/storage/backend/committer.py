@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import lmdb
 
 from etcdpy.storage.backend.buckets import Bucket
-from etcdpy.storage.backend.errors import BackendError, damaged, translate
+from etcdpy.storage.backend.errors import BackendError, damaged, explained
 from etcdpy.storage.backend.long_keys import CHUNK, delete_long, put_long
 from etcdpy.storage.backend.tally import Tally, record_bytes
 
@@ -82,12 +82,9 @@ def _write_part(
     database: "Database", bucket: Bucket, values: dict[bytes, bytes | None], keys: list[bytes]
 ) -> None:
     tally = database.tally.copy()
-    try:
-        with database.env.begin(write=True) as txn:
-            _write_changes(txn, database, bucket, values, keys, tally)
-            tally.store(txn, database.buckets)
-    except lmdb.Error as error:
-        raise translate(error, database.path) from error
+    with explained(database.path), database.env.begin(write=True) as txn:
+        _write_changes(txn, database, bucket, values, keys, tally)
+        tally.store(txn, database.buckets)
     database.tally = tally
 
 

@@ -29,6 +29,7 @@ from etcdpy.storage.backend.environment import Database, remove_file, replace_fi
 from etcdpy.storage.backend.errors import BackendError, BackendFull, translate
 from etcdpy.storage.backend.file_size import row_bytes
 from etcdpy.storage.backend.long_keys import CHUNK, rows_of
+from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.shelves import Changes
 from etcdpy.storage.backend.volume import volume_of
 
@@ -42,9 +43,6 @@ STEP_ROWS: Final = 16_384
 
 # The size of the copy is only an estimate, so copying starts if free space covers this fraction of it.
 ESTIMATE_SHARE: Final = 0.7
-
-# Appending this byte to a key gives the next possible key.
-_AFTER: Final = b"\x00"
 
 
 class Copy:
@@ -233,7 +231,7 @@ def _rows_after(txn: Any, db: Any, key: bytes) -> "list[Row]":
     """Return the rows after `key`, up to the size limits of one step."""
     rows: list[Row] = []
     with txn.cursor(db) as cursor:
-        if not (cursor.set_range(key + _AFTER) if key else cursor.first()):
+        if not (cursor.set_range(key + AFTER) if key else cursor.first()):
             return rows
         size = 0
         for key, value in cursor.iternext():

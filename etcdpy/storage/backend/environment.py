@@ -24,6 +24,7 @@ from etcdpy.storage.backend.errors import (
     BackendError,
     BackendFull,
     BackendLocked,
+    explained,
     is_out_of_address_space,
     translate,
 )
@@ -176,10 +177,8 @@ def create_file(path: Path, *, sync: bool) -> None:
     """
     staging = path.with_name(path.name + NEW_SUFFIX)
     remove_file(staging)
-    try:
+    with explained(path):
         open_environment(staging, MAP_BYTES_MIN, sync=False).close()
-    except lmdb.Error as error:
-        raise translate(error, path) from error
     if sync:
         sync_path(staging)
     staging.rename(path)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["BoltError", "CorruptFile", "NoSuchBucket", "TruncatedFile"]
-
 
 class BoltError(Exception):
     """Base class of all errors of this package."""

@@ -11,33 +11,6 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final, NamedTuple
 
-__all__ = [
-    "BRANCH",
-    "BRANCH_ELEMENT",
-    "BUCKET_FLAG",
-    "BUCKET_HEADER",
-    "ELEMENT_BYTES",
-    "FREELIST",
-    "HEADER",
-    "HEADER_BYTES",
-    "INLINE_ROOT",
-    "KEY_BYTES_MAX",
-    "LEAF",
-    "LEAF_ELEMENT",
-    "META",
-    "META_BYTES",
-    "META_PAGES",
-    "Meta",
-    "NO_FREELIST",
-    "PAGE_BYTES",
-    "PAGE_BYTES_MAX",
-    "PAGE_BYTES_MIN",
-    "VALUE_BYTES_MAX",
-    "decode_meta",
-    "encode_meta",
-    "is_database",
-]
-
 PAGE_BYTES: Final = 4096
 PAGE_BYTES_MIN: Final = 1 << 10
 PAGE_BYTES_MAX: Final = 1 << 24

@@ -39,9 +39,6 @@ from etcdpy.storage.bolt.page import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
-    from types import TracebackType
-
-__all__ = ["BoltFile"]
 
 # This count in a freelist header means that the real count is in the first 8 bytes after the header.
 _IDS_COUNT_OVERFLOW: Final = 0xFFFF
@@ -105,9 +102,7 @@ class BoltFile:
     def __enter__(self) -> BoltFile:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         self.close()
 
     @property

@@ -24,18 +24,6 @@ if TYPE_CHECKING:
     from etcdpy.storage.bolt.reader import BoltFile
     from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout
 
-__all__ = [
-    "DIGEST_BYTES",
-    "MISSING_DIGEST",
-    "Status",
-    "has_digest",
-    "check_digest",
-    "read_status",
-    "summarize",
-    "append_digest",
-    "write_snapshot",
-]
-
 DIGEST_BYTES: Final = 32
 MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # etcdutl's message
 _SECTOR_BYTES: Final = 512

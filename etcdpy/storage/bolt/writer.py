@@ -46,8 +46,6 @@ from etcdpy.storage.bolt.page import (
 if TYPE_CHECKING:
     from typing import BinaryIO
 
-__all__ = ["Buckets", "DatabaseBuilder", "DatabaseLayout", "Source", "measure", "stream_pages", "write_file"]
-
 Row = tuple[bytes, bytes]
 # A function that returns the sorted keys and values of a bucket. It may be called more than once.
 Source = Callable[[], Iterable[Row]]
@@ -212,7 +210,7 @@ class _Tree:
         self._flags = flags
         self._fill_bytes = pages.page_bytes * 9 // 10 - HEADER_BYTES
         self._leaf: list[Row] = []
-        self._levels: list[_Level] = []
+        self._levels: list[_Branch] = []
 
     def add(self, rows: list[Row]) -> None:
         """Add records, and write all leaves but the last one."""
@@ -266,7 +264,7 @@ class _Tree:
 
     def _add_child(self, height: int, key: bytes, page_id: int) -> None:
         if height == len(self._levels):
-            self._levels.append(_Level())
+            self._levels.append(_Branch())
         level = self._levels[height]
         needed = ELEMENT_BYTES + len(key)
         if level.content_bytes + needed > self._fill_bytes and len(level.children) >= _SPLIT_CHILDREN_MIN:
@@ -284,7 +282,7 @@ class _Tree:
         self._add_child(height + 1, first_key, page_id)
 
 
-class _Level:
+class _Branch:
     """The unfinished branch page of one level: first key and page id of each child."""
 
     def __init__(self) -> None:

@@ -9,18 +9,6 @@ from etcdpy.foundation.fsync import NO_ROOM
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = [
-    "WalError",
-    "CorruptRecord",
-    "MissingSegment",
-    "MissingEntries",
-    "MissingSnapshotRecord",
-    "LockedDirectory",
-    "LogExists",
-    "LogFailed",
-    "CorruptSnapshot",
-]
-
 _START_OVER = (
     "Nothing was changed. Restore this member from a snapshot, or remove it from the cluster and add it "
     "again with an empty data directory."

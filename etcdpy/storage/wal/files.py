@@ -19,21 +19,17 @@ from etcdpy.foundation.fsync import sync_data, sync_path
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["Files", "RealFiles", "remove_file", "replace_file", "write_all"]
-
 
 class Files(Protocol):
     """File system operations. They raise `OSError`."""
 
     def open(self, path: Path, *, create: bool = False) -> int:
         """Open a file for reading and writing. `create` creates it (mode 0600) if it does not exist."""
-        ...
 
     def close(self, descriptor: int) -> None: ...
 
     def lock(self, descriptor: int) -> bool:
         """Lock the file exclusively until it is closed. Return False if it is locked already."""
-        ...
 
     def pwrite(self, descriptor: int, data: bytes | memoryview, offset: int) -> int: ...
 
@@ -41,7 +37,6 @@ class Files(Protocol):
 
     def preallocate(self, descriptor: int, length: int) -> None:
         """Extend the file to this length with zeros, and reserve the space on disk."""
-        ...
 
     def fdatasync(self, descriptor: int) -> None: ...
 
@@ -49,7 +44,6 @@ class Files(Protocol):
 
     def read_at(self, path: Path, offset: int, size: int) -> bytes:
         """Return `size` bytes starting at `offset`, or fewer at the end of the file."""
-        ...
 
     def rename(self, source: Path, target: Path) -> None: ...
 
@@ -57,11 +51,9 @@ class Files(Protocol):
 
     def make_directory(self, path: Path) -> None:
         """Create the directory (mode 0700) and its parents and fsync them. It may exist already."""
-        ...
 
     def list_directory(self, path: Path) -> list[str]:
         """Return the sorted names in the directory, or an empty list if it does not exist."""
-        ...
 
     def sync_directory(self, path: Path) -> None: ...
 
@@ -153,16 +145,21 @@ class RealFiles:
             sync_path(path)
 
 
-def replace_file(files: Files, path: Path, data: bytes) -> None:
-    """Atomically replace a small file and fsync it. A crash leaves either the old or the new content."""
-    staging = path.with_name(path.name + ".tmp")
-    descriptor = files.open(staging, create=True)
+def write_file(files: Files, path: Path, data: bytes) -> None:
+    """Create or overwrite a file, and fsync its content."""
+    descriptor = files.open(path, create=True)
     try:
         files.truncate(descriptor, 0)
         write_all(files, descriptor, data, 0)
         files.fdatasync(descriptor)
     finally:
         files.close(descriptor)
+
+
+def replace_file(files: Files, path: Path, data: bytes) -> None:
+    """Atomically replace a small file and fsync it. A crash leaves either the old or the new content."""
+    staging = path.with_name(path.name + ".tmp")
+    write_file(files, staging, data)
     files.rename(staging, path)
     files.sync_directory(path.parent)
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.storage.wal.entry_reader import EntryReader, Runs
 from etcdpy.storage.wal.errors import LogExists, LogFailed
-from etcdpy.storage.wal.files import Files, RealFiles, write_all
+from etcdpy.storage.wal.files import Files, RealFiles, write_all, write_file
 from etcdpy.storage.wal.metrics import WalMetrics
 from etcdpy.storage.wal.record import RecordKind, encode_record, encode_records
 from etcdpy.storage.wal.recovery import (
@@ -40,8 +40,6 @@ from etcdpy.storage.wal.segment import (
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
-
-__all__ = ["Log", "SEGMENT_BYTES", "SEGMENTS_MAX", "exists", "snapshot_records"]
 
 SEGMENT_BYTES: Final = 64_000_000
 SEGMENTS_MAX: Final = 5
@@ -320,27 +318,15 @@ class Log:
         self._metadata, self._hard_state = recovered.metadata, recovery.hard_state_bytes
         self.last_index = recovery.last_index
         with self._final_errors():
-            if scan.torn:
-                recovered.repaired = self._copy_torn_segment(scan.path)
+            if scan.torn:  # keep a copy for the operator
+                recovered.repaired = scan.path.with_name(scan.path.name + ".broken")
+                write_file(files, recovered.repaired, files.read(scan.path))
             self._clear_tail()
         if self._hard_state:
             # Append the hard state to mark all earlier records as fsynced. If they are damaged later,
             # recovery will not mistake that for a torn write.
             self.append([], self._hard_state, sync=True)
         return recovered
-
-    def _copy_torn_segment(self, path: Path) -> Path:
-        """Copy a segment with a torn write to `.broken` for the operator. Return the copy's path."""
-        broken = path.with_name(path.name + ".broken")
-        descriptor = self._files.open(broken, create=True)
-        try:
-            data = self._files.read(path)
-            self._files.truncate(descriptor, 0)
-            write_all(self._files, descriptor, data, 0)
-            self._files.fdatasync(descriptor)
-        finally:
-            self._files.close(descriptor)
-        return broken
 
     def _clear_tail(self) -> None:
         """Overwrite the rest of the segment with zeros, and remove temporary files.
@@ -379,20 +365,15 @@ class Log:
             write_all(self._files, descriptor, data, self._offset)
         except OSError as error:
             failure = self._fail(error)
-            self._remove_partial_write(descriptor)
+            # Truncating works on a full disk. If it fails too, recovery removes the partial write.
+            with suppress(OSError):
+                self._files.truncate(descriptor, self._offset)
             raise failure from error
         self.metrics.writes_s.observe(perf_counter() - started)
         self.metrics.written_bytes += size
         self._offset = end
         self._crc = crc
         self._unsynced = True
-
-    def _remove_partial_write(self, descriptor: int) -> None:
-        """Truncate after a failed write, which works on a full disk. On failure, leave it to recovery."""
-        try:
-            self._files.truncate(descriptor, self._offset)
-        except OSError:
-            pass
 
     @contextmanager
     def _final_errors(self) -> Iterator[None]:

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
     from etcdpy.storage.wal.files import Files
 
-__all__ = ["SegmentName", "list_segments", "open_locked", "prepare_segment", "select_segments"]
-
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 

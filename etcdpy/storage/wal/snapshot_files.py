@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 
     from etcdpy.storage.wal.recovery import SnapshotRecord
 
-__all__ = ["SnapshotFiles", "decode_snapshot", "encode_snapshot"]
-
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
 
 

@@ -28,8 +28,6 @@ from etcdpy.storage.wal.record import (
     read_sizes,
 )
 
-__all__ = ["content_end", "is_torn"]
-
 SECTOR_BYTES: Final = 512
 _BLOCK: Final = bytes(1 << 16)
 # Maximum size of a record header: three tags, the kind, and a CRC and a length of up to ten bytes each.
