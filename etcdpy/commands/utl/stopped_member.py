@@ -26,7 +26,7 @@ from etcdpy.state.cluster.v2_format import load_store
 from etcdpy.state.cluster.version import BadVersion
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-from etcdpy.storage.wal.recovery import Recovery, SegmentScan
+from etcdpy.storage.wal.recovery import Recovery, scan_segments
 from etcdpy.storage.wal.segment import list_segments, select_segments
 
 if TYPE_CHECKING:
@@ -127,12 +127,8 @@ def _read_log(layout: Layout, snapshot: WireSnapshot | None) -> wal.Recovered:
     files = wal.RealFiles()
     names = select_segments(layout.wal_dir, list_segments(files, layout.wal_dir), mark.index)
     recovery = Recovery(mark)
-    crc: int | None = None
-    for name in names:
-        path = layout.wal_dir / str(name)
-        scan = SegmentScan(path, files.read(path), crc, newest=name == names[-1])
+    for scan in scan_segments(files, layout.wal_dir, names):
         recovery.read_segment(scan)
-        crc = scan.crc
     return recovery.finish(layout.wal_dir)
 
 

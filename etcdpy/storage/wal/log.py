@@ -25,9 +25,9 @@ from etcdpy.storage.wal.record import RecordKind, encode_record, encode_records
 from etcdpy.storage.wal.recovery import (
     Recovered,
     Recovery,
-    SegmentScan,
     SnapshotRecord,
     read_snapshot_records,
+    scan_segments,
 )
 from etcdpy.storage.wal.segment import (
     SegmentName,
@@ -304,17 +304,11 @@ class Log:
         for name in names:
             self._segments.append((name, open_locked(files, directory / str(name))))
         recovery = Recovery(snapshot)
-        crc: int | None = None
-        scan: SegmentScan | None = None
-        for name in names:
-            path = directory / str(name)
-            scan = SegmentScan(path, files.read(path), crc, newest=name == names[-1])
+        for scan in scan_segments(files, directory, names):
             recovery.read_segment(scan)
-            crc = scan.crc
         recovered = recovery.finish(directory)
-        assert scan is not None, f"no segment selected in {directory}"
-        assert crc is not None, f"{scan.path} has no CRC record"
-        self._offset, self._crc = scan.offset, crc
+        assert scan.record.crc is not None, f"{scan.path} has no CRC record"
+        self._offset, self._crc = scan.record.offset, scan.record.crc
         self._metadata, self._hard_state = recovered.metadata, recovery.hard_state_bytes
         self.last_index = recovery.last_index
         with self._final_errors():

@@ -23,16 +23,6 @@ from etcdpy.proto.wire.protobuf import CONTINUED_PAIRS, decode_varint, encode_va
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = [
-    "BadRecord",
-    "RecordKind",
-    "RecordReader",
-    "encode_records",
-    "encode_record",
-    "read_length",
-    "read_sizes",
-]
-
 
 class RecordKind(IntEnum):
     """Type of a WAL record."""

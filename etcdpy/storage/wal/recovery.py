@@ -8,7 +8,7 @@ must not decrease, and the commit index must not exceed the last entry.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -24,8 +24,7 @@ from etcdpy.storage.wal.torn_write import content_end, is_torn
 
 if TYPE_CHECKING:
     from etcdpy.storage.wal.files import Files
-
-__all__ = ["Recovered", "Recovery", "SegmentScan", "SnapshotRecord", "read_snapshot_records"]
+    from etcdpy.storage.wal.segment import SegmentName
 
 _Message = TypeVar("_Message", bound=Message)
 
@@ -82,33 +81,17 @@ class Recovered:
 class SegmentScan:
     """Reads one segment with a `RecordReader`, and distinguishes a torn final write from corruption.
 
-    After the scan, `offset` is the position for the next record and `crc` is the running CRC there. `torn` is
-    set if a torn write must be removed at that position.
+    Attributes:
+        record: the record that `advance` has read. After the scan, its `offset` is the position for the next
+            record, and its `crc` is the running CRC there.
+        torn: whether a torn write must be removed at that position.
     """
 
     def __init__(self, path: Path, data: bytes, crc: int | None, *, newest: bool) -> None:
         self.path = path
+        self.record = RecordReader(data, crc)
         self.torn = False
         self._newest = newest
-        self._reader = RecordReader(data, crc)
-
-    @property
-    def offset(self) -> int:
-        return self._reader.offset
-
-    @property
-    def crc(self) -> int | None:
-        return self._reader.crc
-
-    @property
-    def record(self) -> RecordReader:
-        """The record that `advance` has read, with `start`, `kind` and `body`."""
-        return self._reader
-
-    def __iter__(self) -> Iterator[tuple[int, RecordKind, bytes]]:
-        reader = self._reader
-        while self.advance():
-            yield reader.start, reader.kind, reader.body
 
     def advance(self) -> bool:
         """Read the next record. Return False at the end.
@@ -116,7 +99,7 @@ class SegmentScan:
         Raises:
             CorruptRecord: the segment is damaged.
         """
-        reader = self._reader
+        reader = self.record
         try:
             if reader.advance():
                 return True
@@ -129,6 +112,16 @@ class SegmentScan:
             raise CorruptRecord(self.path, reader.offset, reason)
         self.torn = True
         return False
+
+
+def scan_segments(files: Files, directory: Path, names: Sequence[SegmentName]) -> Iterator[SegmentScan]:
+    """Yield a scan of each segment. Finish each scan, because the next one continues its CRC chain."""
+    crc: int | None = None
+    for name in names:
+        path = directory / str(name)
+        scan = SegmentScan(path, files.read(path), crc, newest=name == names[-1])
+        yield scan
+        crc = scan.record.crc
 
 
 class Recovery:
@@ -171,7 +164,7 @@ class Recovery:
             else:
                 assert kind is RecordKind.CRC, f"no reader for {kind}"  # the scan has already verified it
         if head:
-            raise CorruptRecord(scan.path, scan.offset, "the header of the segment is incomplete")
+            raise CorruptRecord(scan.path, record.offset, "the header of the segment is incomplete")
 
     def finish(self, directory: Path) -> Recovered:
         """Validate and return the recovered contents of the log."""
@@ -288,15 +281,11 @@ def read_snapshot_records(files: Files, directory: Path) -> list[SnapshotRecord]
     """Return the committed snapshots at which the log may be opened, oldest first."""
     snapshots: list[SnapshotRecord] = []
     commit = 0
-    crc: int | None = None
-    names = contiguous_end(list_segments(files, directory))
-    for name in names:
-        path = directory / str(name)
-        scan = SegmentScan(path, files.read(path), crc, newest=name == names[-1])
-        for offset, kind, body in scan:
-            if kind is RecordKind.SNAPSHOT:
-                snapshots.append(_decode_snapshot(path, offset, body))
-            elif kind is RecordKind.STATE:
-                commit = _decode(raft_pb2.HardState, path, offset, body).commit
-        crc = scan.crc
+    for scan in scan_segments(files, directory, contiguous_end(list_segments(files, directory))):
+        record = scan.record
+        while scan.advance():
+            if record.kind is RecordKind.SNAPSHOT:
+                snapshots.append(_decode_snapshot(scan.path, record.start, record.body))
+            elif record.kind is RecordKind.STATE:
+                commit = _decode(raft_pb2.HardState, scan.path, record.start, record.body).commit
     return [snapshot for snapshot in snapshots if snapshot.index <= commit]
