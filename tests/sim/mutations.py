@@ -32,6 +32,7 @@ from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.state.mvcc.watcher import Cause, WatcherState
 from etcdpy.storage.wal import Log as WalLog
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.simulator import Failed, Simulator
@@ -306,7 +307,15 @@ def heartbeat_commits_all() -> Any:
 
 def forget_slow_watchers() -> Any:
     """A watcher whose buffer was full for an event continues with the next one."""
-    return patch.object(WatchHub, "_set_victim", lambda self, watcher: self._set_synced(watcher))
+    move = WatchHub._move
+
+    def skip_refused(self: WatchHub, watcher: Any, cause: Cause, next_revision: int) -> None:
+        if cause is not Cause.REFUSED:
+            move(self, watcher, cause, next_revision)
+        elif watcher.state is WatcherState.UNSYNCED:
+            move(self, watcher, Cause.CAUGHT_UP, self.revision + 1)
+
+    return patch.object(WatchHub, "_move", skip_refused)
 
 
 def forward_revocations() -> Any:
