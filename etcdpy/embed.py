@@ -43,6 +43,7 @@ from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import save_address_space
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.operations.console.console import Console
+from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server import backup_settings, force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
 from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
@@ -101,6 +102,7 @@ StartError = (
     BootstrapError,
     ConfigError,
     WalError,
+    MalformedMessage,
     BackendError,
     CorruptMembership,
     CorruptExtension,

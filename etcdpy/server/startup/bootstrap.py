@@ -225,8 +225,6 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         # Written by `etcdpyutl migrate` or by an etcd snapshot. A running member uses the cluster version
         # instead.
         backend.delete(Bucket.META, STORAGE_VERSION)
-    if rows := backend.entries(Bucket.HISTORY):
-        log.info("converting the history of keys; this is done once", rows=rows)
     state = build_state(config, backend, platform)
     _check_version(state)
     is_alone = state.membership.conf_state().voters == [identity.member_id]

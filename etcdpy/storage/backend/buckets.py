@@ -22,7 +22,7 @@ class Bucket(IntEnum):
     AUTH_USERS = 8
     AUTH_ROLES = 9
     INDEX = 10
-    HISTORY = 11  # unused: replaced by LINKS
+    HISTORY = 11  # replaced by LINKS before the first release; `Store` refuses rows here
     ATTACHMENTS = 12
     COUNTS = 13
     V2 = 14
