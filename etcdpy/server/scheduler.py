@@ -9,6 +9,15 @@ round-robin, as are each user's connections, so a flood mostly delays its own se
 A request needs several iterations, for example to be read, forwarded and answered. A full slice is therefore
 followed by a few *free iterations* without a slice, so that the request waits for only one slice instead of
 one per iteration. On an otherwise idle loop, the free iterations take a few microseconds.
+
+All long work in a member is written in the same way:
+
+- A task registers a `Job`, and calls `wake` when it has work. The job's step function does one step and
+  returns whether more is ready. To wait for a flush, a timer or a proposal, it returns False, and the
+  callback calls `wake`. Work for a single RPC queues its steps with `Scheduler.run` and `Scheduler.add`.
+- Work with several phases is a generator (`server.apply.steps.Steps`) that the step function advances. It
+  yields the number of rows that it has visited, or a named signal, never a number with a special meaning.
+- A received snapshot may replace the state between two steps, so each step looks it up again.
 """
 
 from __future__ import annotations

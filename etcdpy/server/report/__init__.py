@@ -1,1 +1,8 @@
-"""What a member reports about itself: status, metrics, statistics and log fields."""
+"""What a member reports about itself.
+
+metrics             collects the values of the Prometheus metrics
+metric_names        their names, types and help texts
+status              `Maintenance.Status` and `GET /version`
+raft_status         the debug variable `raft.status`
+startup_settings    the settings that are logged at startup
+"""

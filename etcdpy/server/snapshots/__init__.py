@@ -1,4 +1,12 @@
-"""Snapshots of a member's database in etcd's format: their contents, sending and receiving."""
+"""Snapshots of a member's database, in etcd's format.
+
+sending             opens snapshots for clients and followers
+stream              encodes one snapshot while it is read
+contents            the buckets and the Raft metadata of a snapshot
+paused_compaction   decides between open snapshots and a waiting compaction
+incoming            the temporary file for a snapshot that is arriving
+receiving           converts that file to a database
+"""
 
 from etcdpy.server.snapshots.contents import (
     CONF_STATE,
