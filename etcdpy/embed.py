@@ -62,7 +62,7 @@ from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
-from etcdpy.server.startup.root_user import RootUserSetup
+from etcdpy.server.startup.root_user import create_root_user
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
@@ -301,7 +301,7 @@ class Server:
 
     async def _create_root_user(self) -> None:
         made: asyncio.Future[Exception | None] = self._loop.create_future()
-        RootUserSetup(self.member, self.api.hash_password, self.root_password).run(made.set_result)
+        create_root_user(self.member, self.api.hash_password, self.root_password, made.set_result)
         await _first(made, self.failed)
         error = made.result() if made.done() else None
         if error is not None:

@@ -7,6 +7,7 @@ all members run that release. As in etcd 3.6, requests are checked after a linea
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
@@ -18,90 +19,69 @@ from etcdpy.server.errors import (
     ServerError,
     WrongDowngradeVersionFormat,
 )
-from etcdpy.server.proposals import Result
+from etcdpy.server.proposals import Result, on_success
 from etcdpy.state.cluster.version import BadVersion, Version
 
 if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Done
+    from etcdpy.state.cluster.membership import Membership
 
 
-class Downgrades:
-    """Handles `Maintenance.Downgrade` on one member."""
-
-    def __init__(self, member: Member) -> None:
-        self._member = member
-
-    def answer(self, request: pb.DowngradeRequest, done: Done) -> None:
-        """Validate, enable or cancel a downgrade."""
-        if request.action != pb.DowngradeRequest.CANCEL:
-            try:
-                parse_target(request.version)
-            except WrongDowngradeVersionFormat as error:
-                done(Result(error=error))
-                return
-
-        def confirmed(error: Exception | None) -> None:
-            if error is not None:
-                done(Result(error=error))
-            elif request.action == pb.DowngradeRequest.CANCEL:
-                self._cancel(done)
-            else:
-                self._enable(request, done)
-
-        self._member.confirm_read(confirmed)
-
-    def _enable(self, request: pb.DowngradeRequest, done: Done) -> None:
-        """Validate a downgrade, then enable it unless the action is VALIDATE."""
+def handle_downgrade(member: Member, request: pb.DowngradeRequest, done: Done) -> None:
+    """Validate, enable or cancel a downgrade."""
+    if request.action == pb.DowngradeRequest.CANCEL:
+        action = partial(_cancel, member, done)
+    else:
         try:
-            target = self._check(request.version)
-        except ServerError as error:
-            self._member.log.warn("reject downgrade request", error=type(error).__name__)
+            action = partial(_enable, member, request, _parse_target(request.version), done)
+        except WrongDowngradeVersionFormat as error:
             done(Result(error=error))
             return
-        if request.action == pb.DowngradeRequest.VALIDATE:
-            self._succeed(done)
-            return
-        self._member.log.info("enabling a downgrade", **{"target-version": target.short})
-        self._propose(DowngradeInfoSetRequest(enabled=True, ver=str(target)), done)
+    member.confirm_read(on_success(action, done))
 
-    def _check(self, text: str) -> Version:
-        target = parse_target(text)
-        membership = self._member.state.membership
-        current = membership.cluster_version
-        if current is None:
-            raise ClusterVersionUnavailable
-        if target != current.previous_minor:
-            raise InvalidDowngradeTargetVersion
-        if membership.downgrade is not None:
-            raise DowngradeInProcess
-        return target
 
-    def _cancel(self, done: Done) -> None:
-        if self._member.state.membership.downgrade is None:
-            # etcd logs this as a rejected request and returns success to the client.
-            self._member.log.warn("reject downgrade request", error="no inflight downgrade job")
-            self._succeed(done)
-            return
-        self._propose(DowngradeInfoSetRequest(), done)
+def _enable(member: Member, request: pb.DowngradeRequest, target: Version, done: Done) -> None:
+    """Validate a downgrade, then enable it unless the action is VALIDATE."""
+    if (error := _refusal(member.state.membership, target)) is not None:
+        member.log.warn("reject downgrade request", error=type(error).__name__)
+        done(Result(error=error))
+    elif request.action == pb.DowngradeRequest.VALIDATE:
+        _respond(member, done, Result())
+    else:
+        member.log.info("enabling a downgrade", target_version=target.short)
+        enable = DowngradeInfoSetRequest(enabled=True, ver=str(target))
+        member.propose_internal("downgrade_info_set", enable, partial(_respond, member, done))
 
-    def _propose(self, request: DowngradeInfoSetRequest, done: Done) -> None:
-        def applied(result: Result) -> None:
-            if result.error is not None:
-                done(result)
-            else:
-                self._succeed(done)
 
-        self._member.propose_internal("downgrade_info_set", request, applied)
+def _refusal(membership: Membership, target: Version) -> ServerError | None:
+    if membership.cluster_version is None:
+        return ClusterVersionUnavailable()
+    if target != membership.cluster_version.previous_minor:
+        return InvalidDowngradeTargetVersion()
+    return None if membership.downgrade is None else DowngradeInProcess()
 
-    def _succeed(self, done: Done) -> None:
-        state = self._member.state
-        version = state.membership.cluster_version
+
+def _cancel(member: Member, done: Done) -> None:
+    if member.state.membership.downgrade is None:
+        # etcd logs this as a rejected request and returns success to the client.
+        member.log.warn("reject downgrade request", error="no inflight downgrade job")
+        _respond(member, done, Result())
+    else:
+        member.propose_internal(
+            "downgrade_info_set", DowngradeInfoSetRequest(), partial(_respond, member, done)
+        )
+
+
+def _respond(member: Member, done: Done, result: Result) -> None:
+    if result.error is None:
+        version = member.state.membership.cluster_version
         response = pb.DowngradeResponse(version="" if version is None else version.short)
-        done(Result(response, revision=state.store.revision))
+        result = Result(response, revision=member.state.store.revision)
+    done(result)
 
 
-def parse_target(text: str) -> Version:
+def _parse_target(text: str) -> Version:
     """Parse a target version, `X.Y` or `X.Y.Z`.
 
     Raises:

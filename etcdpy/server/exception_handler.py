@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
-    from typing import TextIO
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.server.member import Member
@@ -92,14 +91,7 @@ class _LogHandler(logging.Handler):
 def capture_python_logs(log: Logger) -> None:
     """Send Python warnings and `logging` records to `log` instead of printing them to stderr."""
 
-    def show(
-        message: Warning | str,
-        category: type[Warning],
-        filename: str,
-        lineno: int,
-        file: TextIO | None = None,
-        line: str | None = None,
-    ) -> None:
+    def show(message: Warning | str, category: type[Warning], *_: object, **__: object) -> None:
         log.warn(str(message), category=category.__name__)
 
     warnings.showwarning = show

@@ -13,13 +13,14 @@ already ended. The queue needs no size limit, because the client port limits the
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdpy.foundation.text_input import BOM
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.server.caller_queue import CallerQueue
-from etcdpy.server.proposals import Result
+from etcdpy.server.proposals import Result, on_success
 from etcdpy.state.auth import AuthError, AuthFailed, passwords
 
 if TYPE_CHECKING:
@@ -61,14 +62,7 @@ class Logins:
 
         If the caller's RPC ends first, `done` might not be called.
         """
-
-        def confirmed(error: Exception | None) -> None:
-            if error is not None:
-                done(Result(error=error))
-            else:
-                self._log_in(request, done, caller)
-
-        self._member.confirm_read(confirmed)
+        self._member.confirm_read(on_success(partial(self._log_in, request, done, caller), done))
 
     def hash_password(
         self,
@@ -142,7 +136,7 @@ class Logins:
         host = ""
         if job.caller is not None:
             job.caller.on_cancel = partial(self._remove, job)
-            host = _host_of(job.caller.peer)
+            host, job.connection = _host_of(job.caller.peer), job.caller.transport or job.caller.peer
         self._waiting[job.connection] += 1
         self._queue.add(job, host, self._names.setdefault(job.connection, username), job.connection)
         self._start_next()
@@ -169,21 +163,14 @@ class Logins:
             job.done(value, error)
 
 
+@dataclass(slots=True, eq=False)
 class _Job:
     """One run of bcrypt."""
 
-    __slots__ = ("caller", "compute", "connection", "done")
-
-    def __init__(
-        self,
-        compute: Callable[[], object],
-        done: Callable[[Any, Exception | None], None],
-        caller: Caller | None,
-    ) -> None:
-        self.compute = compute
-        self.done = done
-        self.caller = caller
-        self.connection = None if caller is None else caller.transport or caller.peer
+    compute: Callable[[], object]
+    done: Callable[[Any, Exception | None], None]
+    caller: Caller | None
+    connection: Hashable = None
 
     @property
     def is_abandoned(self) -> bool:

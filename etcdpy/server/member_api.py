@@ -13,11 +13,11 @@ from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.background.usage_scans import UsageScans
-from etcdpy.server.downgrade import Downgrades
+from etcdpy.server.downgrade import handle_downgrade
 from etcdpy.server.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
 from etcdpy.server.history import REFUSED
 from etcdpy.server.lease_lists import Listings, list_keys
-from etcdpy.server.proposals import Result
+from etcdpy.server.proposals import Result, on_success
 from etcdpy.server.renewal_batches import MUST_WAIT
 from etcdpy.server.report.status import StatusReport
 from etcdpy.server.space.defragmentation import defragment
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.logins import Logins
     from etcdpy.server.member import Member
-    from etcdpy.server.membership_changes import Reconfiguration
+    from etcdpy.server.membership_changes import MemberChange, Reconfiguration
     from etcdpy.server.peers import PeerRequests
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.snapshots import SnapshotSender
@@ -40,11 +40,6 @@ if TYPE_CHECKING:
     from etcdpy.server.space.space import Space
     from etcdpy.server.state import State
     from etcdpy.state.auth import AuthInfo
-    from etcdpy.storage.backend import BackendError
-
-    MemberChange = (
-        pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
-    )
 
 
 class MemberApi:
@@ -172,16 +167,10 @@ class MemberApi:
 
     def change_members(self, request: MemberChange, done: Done, token: str = "") -> None:
         """Add, remove, update or promote a member."""
-        if isinstance(request, pb.MemberAddRequest):
-            self._reconfiguration.add(request, done)
-        elif isinstance(request, pb.MemberRemoveRequest):
-            self._reconfiguration.remove(request, done)
-        elif isinstance(request, pb.MemberUpdateRequest):
-            self._reconfiguration.update(request, done)
-        elif self._member.is_leader:
-            self._reconfiguration.promote(request.ID, done)
-        else:
+        if isinstance(request, pb.MemberPromoteRequest) and not self._member.is_leader:
             self._forwarding.promote(request.ID, token, done)
+        else:
+            self._reconfiguration.change(request, done)
 
     def move_leader(self, target_id: int, done: Done) -> None:
         """Transfer leadership to another voter."""
@@ -195,7 +184,7 @@ class MemberApi:
 
     def downgrade(self, request: pb.DowngradeRequest, done: Done) -> None:
         """Validate, enable or cancel a downgrade."""
-        Downgrades(self._member).answer(request, done)
+        handle_downgrade(self._member, request, done)
 
     # Leases.
 
@@ -279,18 +268,10 @@ class MemberApi:
         elif is_caught_up:
             done(Result(error=LeaseNotFound(f"lease {lease_id:x} not found")))
         else:
-
-            def caught_up(error: Exception | None) -> None:
-                if error is None:
-                    self.at_leader(
-                        lambda: self._renew_lease(lease_id, done, otherwise, True), otherwise, done
-                    )
-                else:
-                    done(Result(error=error))
-
             # Confirm before reporting "not found": clients abandon such a lease, and a newer leader may have
             # granted it.
-            member.confirm_read(caught_up)
+            retry = partial(self._renew_lease, lease_id, done, otherwise, True)
+            member.confirm_read(on_success(partial(self.at_leader, retry, otherwise, done), done))
 
     def _renew_checkpointed(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
         """Renew a lease, and respond only once its checkpoint is cleared.
@@ -315,14 +296,11 @@ class MemberApi:
         """Look up the remaining TTL of a lease on the leader."""
         if self._member.is_leader:
             # Confirm first, because a newer leader may have granted or revoked the lease.
-            self._member.confirm_read(partial(self._look_up_lease, request, done))
+            self._member.confirm_read(on_success(partial(self._look_up_lease, request, done), done))
         else:
             self._forwarding.lease_time_to_live(request, done)
 
-    def _look_up_lease(self, request: pb.LeaseTimeToLiveRequest, done: Done, error: Exception | None) -> None:
-        if error is not None:
-            done(Result(error=error))
-            return
+    def _look_up_lease(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         forward = partial(self._forwarding.lease_time_to_live, request, done)
         self.at_leader(partial(self._lease_time_to_live, request, done), forward, done)
 
@@ -330,7 +308,7 @@ class MemberApi:
         member = self._member
         if request.keys and member.state.applier.is_busy:
             # A partly applied entry may have detached some of the keys.
-            member.when_caught_up(partial(self._look_up_lease, request, done))
+            member.when_caught_up(on_success(partial(self._look_up_lease, request, done), done))
             return
         lessor = member.state.lessor
         lease = lessor.lookup(request.ID)
@@ -343,10 +321,7 @@ class MemberApi:
         if not request.keys:
             done(Result(response, revision=revision))
             return
-
-        def listed(error: Exception | None) -> None:
-            done(Result(response, revision=revision) if error is None else Result(error=error))
-
+        listed = on_success(partial(done, Result(response, revision=revision)), done)
         self._listings.run(list_keys(lease, self.work.rows_max, response.keys.extend), listed)
 
     # Maintenance of this member.
@@ -358,8 +333,7 @@ class MemberApi:
     def defragment(self, done: Done) -> None:
         """Return the backend's unused space to the file system."""
         member = self._member
-
-        def ended(error: BackendError | None) -> None:
-            done(Result(pb.DefragmentResponse(), error))
-
-        defragment(member.state.backend, member.log, member.clock, ended)
+        response = pb.DefragmentResponse()
+        defragment(
+            member.state.backend, member.log, member.clock, lambda error: done(Result(response, error))
+        )

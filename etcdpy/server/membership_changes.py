@@ -7,6 +7,7 @@ entry is applied.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.config.logs.logger import error_text
@@ -19,6 +20,7 @@ from etcdpy.server.errors import (
     MemberBadUrls,
     MemberNotEnoughStarted,
     ProposalDropped,
+    ServerError,
     Stopped,
     Unhealthy,
 )
@@ -26,17 +28,22 @@ from etcdpy.server.proposals import Result
 from etcdpy.state.cluster.bootstrap import new_member
 from etcdpy.state.cluster.member import ChangeContext, encode_context
 from etcdpy.state.cluster.member import Member as ClusterMember
-from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, quorum
+from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from google.protobuf.message import Message
-
     from etcdpy.server.member import Member
     from etcdpy.server.peers import Connections
     from etcdpy.server.proposals import Done
+
+    MemberChange = (
+        pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
+    )
+    ChangeResponse = (
+        pb.MemberAddResponse | pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse
+    )
 
 # A member counts as connected after its connection has lasted this long.
 CONNECTED_S = 5.0
@@ -64,72 +71,30 @@ class Reconfiguration:
         self._unix_s = unix_s
         self._strict = member.config.strict_reconfig_check
 
-    def add(self, request: pb.MemberAddRequest, done: Done) -> None:
-        """Add a voter or a learner. Its id is a hash of its URLs and the time."""
+    def change(self, request: MemberChange, done: Done) -> None:
+        """Check and propose a change. Only the leader can promote: it alone tracks the learner's progress."""
         try:
-            urls = parse_urls(request.peerURLs)
-            added = new_member(urls, self._unix_s(), is_learner=request.isLearner)
+            if isinstance(request, pb.MemberAddRequest):
+                change, response = self._add(request)
+            elif isinstance(request, pb.MemberRemoveRequest):
+                change, response = self._remove(request.ID)
+            elif isinstance(request, pb.MemberUpdateRequest):
+                change, response = self._update(request)
+            else:
+                done = self._count_promotion(done)
+                change, response = self._promote(request.ID)
         except BadUrl:
             done(Result(error=MemberBadUrls()))
-            return
-        refusal = self._check_add(is_learner=request.isLearner)
-        if refusal is not None:
+        except (ServerError, MembershipError) as refusal:
             done(Result(error=refusal))
-            return
-        kind = ConfChangeType.ADD_LEARNER_NODE if request.isLearner else ConfChangeType.ADD_NODE
-        context = encode_context(ChangeContext(added))
+        else:
+            self._member.propose_conf_change(change, partial(self._respond, response, done))
 
-        def make_response() -> Message:
-            response = pb.MemberAddResponse(members=self.member_list())
-            response.member.ID = added.id
-            response.member.peerURLs.extend(added.peer_urls)
-            response.member.isLearner = added.is_learner
-            return response
-
-        self._propose(ConfChange(kind, added.id, context), make_response, done)
-
-    def remove(self, request: pb.MemberRemoveRequest, done: Done) -> None:
-        """Remove a member permanently."""
-        refusal = self._check_remove(request.ID)
-        if refusal is not None:
-            done(Result(error=refusal))
-            return
-        self._propose(
-            ConfChange(ConfChangeType.REMOVE_NODE, request.ID),
-            lambda: pb.MemberRemoveResponse(members=self.member_list()),
-            done,
-        )
-
-    def update(self, request: pb.MemberUpdateRequest, done: Done) -> None:
-        """Replace a member's peer URLs.
-
-        etcd does not validate them here, and its members crash when they apply an entry with invalid URLs.
-        """
-        try:
-            parse_urls(request.peerURLs)
-        except BadUrl:
-            done(Result(error=MemberBadUrls()))
-            return
-        context = encode_context(ChangeContext(ClusterMember(request.ID, tuple(request.peerURLs))))
-        self._propose(
-            ConfChange(ConfChangeType.UPDATE_NODE, request.ID, context),
-            lambda: pb.MemberUpdateResponse(members=self.member_list()),
-            done,
-        )
-
-    def promote(self, member_id: int, done: Done) -> None:
-        """Promote a learner to voter. Must run on the leader, which alone tracks the learner's progress."""
-        done = self._count_promotion(done)
-        refusal = self._check_promote(member_id)
-        if refusal is not None:
-            done(Result(error=refusal))
-            return
-        context = encode_context(ChangeContext(ClusterMember(member_id, ()), is_promote=True))
-        self._propose(
-            ConfChange(ConfChangeType.ADD_NODE, member_id, context),
-            lambda: pb.MemberPromoteResponse(members=self.member_list()),
-            done,
-        )
+    def _respond(self, response: ChangeResponse, done: Done, result: Result) -> None:
+        if result.error is None:
+            response.members.extend(self.member_list())
+            result = Result(response)
+        done(result)
 
     def _count_promotion(self, done: Done) -> Done:
         metrics = self._member.metrics
@@ -157,64 +122,71 @@ class Reconfiguration:
             for member in self._member.state.membership.members
         ]
 
-    def _propose(self, change: ConfChange, make_response: Callable[[], Message], done: Done) -> None:
-        def applied(result: Result) -> None:
-            done(result if result.error is not None else Result(make_response()))
+    # Each of these returns the change and its response, or raises the error for the client. Most checks need
+    # --strict-reconfig-check.
 
-        self._member.propose_conf_change(change, applied)
+    def _add(self, request: pb.MemberAddRequest) -> tuple[ConfChange, ChangeResponse]:
+        """Add a voter or a learner. Its id is a hash of its URLs and the time."""
+        added = new_member(parse_urls(request.peerURLs), self._unix_s(), is_learner=request.isLearner)
+        if self._strict:
+            membership = self._member.state.membership
+            if not added.is_learner and not membership.can_add_voter():
+                raise MemberNotEnoughStarted
+            voters = len(membership.voters)
+            # As in etcd, an added learner counts here as if it were a voter.
+            if voters > 1 and self._connected_voters() < quorum(voters + 1):
+                raise Unhealthy
+        kind = ConfChangeType.ADD_LEARNER_NODE if added.is_learner else ConfChangeType.ADD_NODE
+        shown = pb.Member(ID=added.id, peerURLs=added.peer_urls, isLearner=added.is_learner)
+        return ConfChange(kind, added.id, encode_context(ChangeContext(added))), pb.MemberAddResponse(
+            member=shown
+        )
 
-    # Precondition checks, which return the error for the client. Most need --strict-reconfig-check.
-
-    def _check_add(self, *, is_learner: bool) -> Exception | None:
-        membership = self._member.state.membership
-        if not self._strict:
-            return None
-        if not is_learner and not membership.can_add_voter():
-            return MemberNotEnoughStarted()
-        voters = [member.id for member in membership.voters]
-        # As in etcd, an added learner counts here as if it were a voter.
-        if len(voters) > 1 and self._connected(voters) < quorum(len(voters) + 1):
-            return Unhealthy()
-        return None
-
-    def _check_remove(self, member_id: int) -> Exception | None:
-        membership = self._member.state.membership
-        target = membership.get(member_id)
-        if target is None:
-            return MemberNotFound()
-        if not self._strict or target.is_learner:
-            return None
-        if not membership.can_remove_voter(member_id):
-            return MemberNotEnoughStarted()
-        if member_id != self._member.member_id and self._connections.active_since(member_id) is None:
-            return None
-        voters = [member.id for member in membership.voters]
-        if self._connected(voters) - 1 < 1 + (len(voters) - 1) // 2 and len(voters) > 1:
-            return Unhealthy()
-        return None
-
-    def _check_promote(self, member_id: int) -> Exception | None:
+    def _remove(self, member_id: int) -> tuple[ConfChange, ChangeResponse]:
         membership = self._member.state.membership
         target = membership.get(member_id)
         if target is None:
-            return MemberNotFound()
+            raise MemberNotFound
+        if self._strict and not target.is_learner:
+            if not membership.can_remove_voter(member_id):
+                raise MemberNotEnoughStarted
+            is_up = (
+                member_id == self._member.member_id or self._connections.active_since(member_id) is not None
+            )
+            voters = len(membership.voters)
+            if is_up and voters > 1 and self._connected_voters() - 1 < 1 + (voters - 1) // 2:
+                raise Unhealthy
+        return ConfChange(ConfChangeType.REMOVE_NODE, member_id), pb.MemberRemoveResponse()
+
+    def _update(self, request: pb.MemberUpdateRequest) -> tuple[ConfChange, ChangeResponse]:
+        # etcd does not validate the URLs here, and its members crash when they apply invalid ones.
+        parse_urls(request.peerURLs)
+        context = encode_context(ChangeContext(ClusterMember(request.ID, tuple(request.peerURLs))))
+        return ConfChange(ConfChangeType.UPDATE_NODE, request.ID, context), pb.MemberUpdateResponse()
+
+    def _promote(self, member_id: int) -> tuple[ConfChange, ChangeResponse]:
+        membership = self._member.state.membership
+        target = membership.get(member_id)
+        if target is None:
+            raise MemberNotFound
         if not target.is_learner:
-            return MemberNotLearner()
+            raise MemberNotLearner
         progress = self._member.node.status().progress_by_id
         leader = progress.get(self._member.member_id)
         # A removed leader keeps running briefly, but is no longer in the progress map.
         leader_match = self._member.node.last_index if leader is None else leader.match
         if member_id not in progress or progress[member_id].match < leader_match * READY_SHARE:
-            return LearnerNotReady()
+            raise LearnerNotReady
         if self._strict and not membership.can_promote():
-            return MemberNotEnoughStarted()
-        return None
+            raise MemberNotEnoughStarted
+        context = encode_context(ChangeContext(ClusterMember(member_id, ()), is_promote=True))
+        return ConfChange(ConfChangeType.ADD_NODE, member_id, context), pb.MemberPromoteResponse()
 
-    def _connected(self, voters: list[int]) -> int:
+    def _connected_voters(self) -> int:
         """Return how many voters are connected, including this member."""
         now = self._member.clock()
         count = 0
-        for member_id in voters:
-            since = self._connections.active_since(member_id)
-            count += member_id == self._member.member_id or (since is not None and now - since >= CONNECTED_S)
+        for voter in self._member.state.membership.voters:
+            since = self._connections.active_since(voter.id)
+            count += voter.id == self._member.member_id or (since is not None and now - since >= CONNECTED_S)
         return count

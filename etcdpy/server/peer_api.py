@@ -226,14 +226,10 @@ class PeerApi:
 
         def answered(result: Result) -> None:
             response = result.response
-            if (
-                isinstance(response, pb.LeaseTimeToLiveResponse)
-                and response.TTL == -1
-                and not response.grantedTTL
-            ):
-                done(404, b"lease not found")
-                return
             if isinstance(response, pb.LeaseTimeToLiveResponse):
+                if response.TTL == -1 and not response.grantedTTL:
+                    done(404, b"lease not found")
+                    return
                 response.header.SetInParent()
                 response = LeaseInternalResponse(LeaseTimeToLiveResponse=response)
             _answer_lease(result, done, response)

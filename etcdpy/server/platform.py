@@ -105,15 +105,9 @@ class Databases(Protocol):
     @property
     def is_empty(self) -> bool:
         """Whether there is no database yet."""
-        ...
 
     def open(self, metrics: BackendMetrics | None = None) -> Backend:
-        """Open or create the database.
-
-        Args:
-            metrics: existing counters to keep using.
-        """
-        ...
+        """Open or create the database. Pass `metrics` to keep using existing counters."""
 
     def install(self, index: int) -> None:
         """Replace the database, which must not be open, with that of the received snapshot at `index`.
@@ -151,37 +145,27 @@ class MemberLoop:
     """Runs a callback in the next iteration of the event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+        self.event_loop = loop
 
     def attach(self, run: Callable[[Callable[[], None]], None]) -> None:
         """Set `run` to `Member.run`. `server.runtime` does this before any callback can fire."""
         self.run = run
-        self.call_soon = partial(self._loop.call_soon, run)  # type: ignore[arg-type]  # the callback follows
+        self.call_soon = partial(self.event_loop.call_soon, run)  # type: ignore[arg-type]  # the callback follows
 
     def call_from_thread(self, callback: Callable[[], None]) -> None:
         """Run `callback` on the event loop, from any thread. Does nothing after the loop is closed."""
         try:
             # Look up `self.run` later, because a thread may get here before `attach` has set it.
-            self._loop.call_soon_threadsafe(self._run_later, callback)
+            self.event_loop.call_soon_threadsafe(lambda: self.run(callback))
         except RuntimeError:
             pass
 
-    def _run_later(self, callback: Callable[[], None]) -> None:
-        self.run(callback)
-
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
-        self._loop.call_later(delay_s, self.run, callback)
+        self.event_loop.call_later(delay_s, self.run, callback)
 
     def add_reader(self, descriptor: int, callback: Callable[[], None]) -> None:
         """Run `callback` whenever `descriptor` is readable."""
-        self._loop.add_reader(descriptor, self.run, callback)
-
-    def run_in_executor(
-        self, pool: Executor | None, job: Callable[[], T], done: Callable[[asyncio.Future[T]], None]
-    ) -> None:
-        """Run `job` in a thread, then `done` on the event loop."""
-        future = self._loop.run_in_executor(pool, job)
-        future.add_done_callback(lambda ended: self.run(lambda: done(ended)))
+        self.event_loop.add_reader(descriptor, self.run, callback)
 
 
 class ThreadWorker:
@@ -201,4 +185,6 @@ class ThreadWorker:
             else:
                 done(None, error if isinstance(error, Exception) else RuntimeError(repr(error)))
 
-        self._loop.run_in_executor(self._pool, job, finished)
+        loop = self._loop
+        future = loop.event_loop.run_in_executor(self._pool, job)
+        future.add_done_callback(lambda ended: loop.run(partial(finished, ended)))

@@ -55,6 +55,11 @@ def ignore_result(result: Result) -> None:
     """The callback for a proposal whose result is not needed."""
 
 
+def on_success(action: Callable[[], None], done: Done) -> Callable[[Exception | None], None]:
+    """Return a callback that runs `action` if it gets no error, and otherwise passes the error to `done`."""
+    return lambda error: action() if error is None else done(Result(error=error))
+
+
 class RequestIds:
     """Generates request IDs (uint64) and lease IDs (positive int64) that are unique in the cluster.
 

@@ -12,7 +12,7 @@ from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.config.logs.logger import Logger
 from etcdpy.embed import start
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.downgrade import Downgrades
+from etcdpy.server.downgrade import handle_downgrade
 from etcdpy.server.errors import Stopped
 from tests.server.three_members import TICK_S, ThreeMembers
 from tests.support.client import Client, Refusal
@@ -119,7 +119,7 @@ def test_downgrade_without_a_cluster_version_is_refused() -> None:
     )
     answers: list[Result] = []
     request = pb.DowngradeRequest(action=pb.DowngradeRequest.VALIDATE, version="3.5")
-    Downgrades(cast("Member", member)).answer(request, answers.append)
+    handle_downgrade(cast("Member", member), request, answers.append)
     error = answers[0].error
     assert error is not None
     assert to_rpc_error(error).message == "etcdserver: cluster version not found during downgrade"

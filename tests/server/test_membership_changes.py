@@ -37,7 +37,7 @@ class Cluster:
     def refuses_to_add(self, *, is_learner: bool) -> bool:
         errors: list[Exception | None] = []
         request = pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1"], isLearner=is_learner)
-        self.reconfiguration.add(request, lambda result: errors.append(result.error))
+        self.reconfiguration.change(request, lambda result: errors.append(result.error))
         assert len(errors) + self.proposed == 1
         assert all(isinstance(error, Unhealthy) for error in errors)
         return bool(errors)

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from etcdpy.server.peers import PeerHash, PeerRequests
     from etcdpy.state.mvcc import HashKV
 
+    PeerHashes = Mapping[int, PeerHash | None]
+
 
 class DataInconsistent(Exception):
     """This member's data differs from its peers' at the same revision. The message matches etcd's."""
@@ -43,7 +45,7 @@ def check_before_start(
         else:
             peers.fetch_hashes(ours.revision, lambda hashes: compare(ours, hashes))
 
-    def compare(ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> None:
+    def compare(ours: HashKV, hashes: PeerHashes) -> None:
         differing = []
         for member_id, theirs in sorted(hashes.items()):
             peer = {"remote-peer-id": f"{member_id:x}", "revision": ours.revision}
@@ -92,33 +94,34 @@ class CorruptionMonitor:
                 self._compact_due_at = now + self._compact_interval_s
                 self._check_compactions()
 
-    # Periodic check of all keys.
-
-    def _check_all(self) -> None:
-        self._is_checking = True
+    def _fetch_hashes(self, revision: int, done: Callable[[HashKV, PeerHashes], None]) -> None:
+        """Call `done` with this member's hash and its peers' hashes. On an error, end the check instead."""
 
         def hashed(ours: HashKV | None, error: Exception | None) -> None:
             if ours is None:
                 self._is_checking = False
                 self._member.log.warn("failed to hash the keys", error=error)
             else:
-                self._request_hashes(ours)
+                self._peers.fetch_hashes(ours.revision, lambda hashes: done(ours, hashes))
 
-        self._hashing.hash_kv(0, hashed)
+        self._hashing.hash_kv(revision, hashed)
 
-    def _request_hashes(self, before: HashKV) -> None:
-        def answered(hashes: Mapping[int, PeerHash | None]) -> None:
-            # Wait until this member has applied every entry that its peers may have applied.
-            self._member.confirm_read(lambda error: confirmed(error, hashes))
+    # Periodic check of all keys.
 
-        def confirmed(error: Exception | None, hashes: Mapping[int, PeerHash | None]) -> None:
+    def _check_all(self) -> None:
+        self._is_checking = True
+        self._fetch_hashes(0, self._confirm)
+
+    def _confirm(self, ours: HashKV, hashes: PeerHashes) -> None:
+        def confirmed(error: Exception | None) -> None:
             self._is_checking = False
             if error is None and self._member.is_leader:
-                self._compare(before, hashes)
+                self._compare(ours, hashes)
 
-        self._peers.fetch_hashes(before.revision, answered)
+        # Wait until this member has applied every entry that its peers may have applied.
+        self._member.confirm_read(confirmed)
 
-    def _compare(self, ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> None:
+    def _compare(self, ours: HashKV, hashes: PeerHashes) -> None:
         store = self._member.state.store
         for member_id, theirs in sorted(hashes.items()):
             if theirs is None:
@@ -141,19 +144,12 @@ class CorruptionMonitor:
         if not self._is_checking:
             return
 
-        def hashed(ours: HashKV | None, error: Exception | None) -> None:
-            if ours is None:
-                self._is_checking = False
-                self._member.log.warn("failed to hash the keys", error=error)
-            else:
-                self._peers.fetch_hashes(ours.revision, lambda hashes: answered(ours, hashes))
-
-        def answered(ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> None:
+        def answered(ours: HashKV, hashes: PeerHashes) -> None:
             self._check_newest([] if self._compare_compaction(ours, hashes) else revisions[:-1])
 
-        self._hashing.hash_kv(revisions[-1], hashed)
+        self._fetch_hashes(revisions[-1], answered)
 
-    def _compare_compaction(self, ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> bool:
+    def _compare_compaction(self, ours: HashKV, hashes: PeerHashes) -> bool:
         """Raise alarms for mismatching members. Return True on a mismatch or if all peers were compared."""
         comparable = {
             member_id: theirs.hash
@@ -190,11 +186,7 @@ class CorruptionMonitor:
 
     def _raise_alarm(self, member_id: int, revision: int) -> None:
         self._member.log.error("found hash mismatch", **{"peer-id": f"{member_id:x}", "revision": revision})
-        if (CORRUPT, member_id) in {
-            (alarm.alarm, alarm.memberID) for alarm in self._member.state.alarms.list()
-        }:
+        if (CORRUPT, member_id) in self._member.state.alarms.active:
             return
-        alarm = pb.AlarmRequest(
-            action=pb.AlarmRequest.ACTIVATE, memberID=member_id, alarm=pb.AlarmType.CORRUPT
-        )
+        alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member_id, alarm=CORRUPT)
         self._member.propose_as_leader("alarm", alarm)

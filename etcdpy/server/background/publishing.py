@@ -53,18 +53,11 @@ class Publishing:
     def _published(self, attempt: int, result: Result) -> None:
         if attempt != self._attempts:
             return
-        self._is_publishing = False
+        member, self._is_publishing = self._member, False
         if result.error is not None:
-            self._member.log.warn(
-                "failed to publish local member to cluster through raft", error=result.error
-            )
+            member.log.warn("failed to publish local member to cluster through raft", error=result.error)
             return
         self.is_published = True
-        self._member.log.info(
-            "published local member to cluster through raft",
-            **{
-                "local-member-id": f"{self._member.member_id:x}",
-                "cluster-id": f"{self._member.cluster_id:x}",
-            },
-        )
+        ids = {"local-member-id": f"{member.member_id:x}", "cluster-id": f"{member.cluster_id:x}"}
+        member.log.info("published local member to cluster through raft", **ids)
         self.on_published()

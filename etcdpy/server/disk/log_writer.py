@@ -23,6 +23,7 @@ import queue
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.raft_pb2 import Snapshot
@@ -108,6 +109,12 @@ class LogWrite:
     def end(self, took_s: float, error: OSError | None) -> None:
         """Record the result of the asynchronous sync. Raises `LogFailed` if the sync failed."""
         self._log.end_sync(took_s, error)
+
+
+def snapshot_record(snapshot: Snapshot) -> SnapshotRecord:
+    """Return the WAL record that refers to a snapshot."""
+    metadata = snapshot.metadata
+    return SnapshotRecord(metadata.index, metadata.term, metadata.conf_state.SerializeToString())
 
 
 class RaftStorage:
@@ -206,9 +213,8 @@ class RaftStorage:
         return job
 
     def _snapshot_job(self, snapshot: Snapshot, append: Callable[[], None]) -> Callable[[], None]:
-        metadata = snapshot.metadata
-        mark = SnapshotRecord(metadata.index, metadata.term, metadata.conf_state.SerializeToString())
-        self.snapshot_index = metadata.index
+        mark = snapshot_record(snapshot)
+        self.snapshot_index = mark.index
 
         def job() -> None:
             self._files.save(snapshot)
@@ -361,13 +367,9 @@ class LogWriter:
             job, done = item
             if self._failure is None:
                 self._run_job(job)
-            self._call_soon(self._finisher(done, self._failure))
+            self._call_soon(partial(self._finish, done, self._failure))
 
-    def _finisher(self, done: Done, failure: Exception | None) -> Callable[[], None]:
-        """Return the callback that completes a threaded job on the event loop."""
-
-        def finish() -> None:
-            self._unfinished -= 1
-            done(failure)
-
-        return finish
+    def _finish(self, done: Done, failure: Exception | None) -> None:
+        """Complete a threaded job on the event loop."""
+        self._unfinished -= 1
+        done(failure)

@@ -1,4 +1,7 @@
-"""Names, types and help texts of a member's metrics, taken from etcd."""
+"""Names and help texts of a member's metrics, by type. Those that start with `etcd_` are taken from etcd.
+
+Most `etcdpy_backup_` metrics exist only with `--backup-url`.
+"""
 
 from __future__ import annotations
 
@@ -7,287 +10,195 @@ from typing import TYPE_CHECKING
 from etcdpy.foundation.metrics import Family
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from etcdpy.foundation.metrics import Histogram
 
-METRICS: Mapping[str, tuple[str, str]] = {
-    "etcd_cluster_version": (
-        "gauge",
-        "Which version is running. 1 for 'cluster_version' label with current cluster version",
-    ),
-    "etcd_debugging_auth_revision": ("gauge", "The current revision of auth store."),
-    "etcd_debugging_disk_backend_commit_rebalance_duration_seconds": (
-        "histogram",
-        "The latency distributions of commit.rebalance called by bboltdb backend.",
-    ),
-    "etcd_debugging_disk_backend_commit_spill_duration_seconds": (
-        "histogram",
-        "The latency distributions of commit.spill called by bboltdb backend.",
-    ),
-    "etcd_debugging_disk_backend_commit_write_duration_seconds": (
-        "histogram",
-        "The latency distributions of commit.write called by bboltdb backend.",
-    ),
-    "etcd_debugging_lease_granted_total": ("counter", "The total number of granted leases."),
-    "etcd_debugging_lease_renewed_total": ("counter", "The number of renewed leases seen by the leader."),
-    "etcd_debugging_lease_revoked_total": ("counter", "The total number of revoked leases."),
-    "etcd_debugging_lease_ttl_total": ("histogram", "Bucketed histogram of lease TTLs."),
-    "etcd_debugging_mvcc_compact_revision": ("gauge", "The revision of the last compaction in store."),
-    "etcd_debugging_mvcc_current_revision": ("gauge", "The current revision of store."),
-    "etcd_debugging_mvcc_db_compaction_keys_total": ("counter", "Total number of db keys compacted."),
-    "etcd_debugging_mvcc_db_compaction_last": (
-        "gauge",
-        "The unix time of the last db compaction. Resets to 0 on start.",
-    ),
-    "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds": (
-        "histogram",
-        "Bucketed histogram of db compaction pause duration.",
-    ),
-    "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds": (
-        "histogram",
-        "Bucketed histogram of db compaction total duration.",
-    ),
-    "etcd_debugging_mvcc_events_total": ("counter", "Total number of events sent by this member."),
-    "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds": (
-        "histogram",
-        "Bucketed histogram of index compaction pause duration.",
-    ),
-    "etcd_debugging_mvcc_keys_total": ("gauge", "Total number of keys."),
-    "etcd_debugging_mvcc_pending_events_total": ("gauge", "Total number of pending events to be sent."),
-    "etcd_debugging_mvcc_slow_watcher_total": ("gauge", "Total number of unsynced slow watchers."),
-    "etcd_debugging_mvcc_total_put_size_in_bytes": (
-        "gauge",
-        "The total size of put kv pairs seen by this member.",
-    ),
-    "etcd_debugging_mvcc_watch_stream_total": ("gauge", "Total number of watch streams."),
-    "etcd_debugging_mvcc_watcher_total": ("gauge", "Total number of watchers."),
-    "etcd_debugging_server_alarms": (
-        "gauge",
-        "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for "
-        "'alarm_type' label with type of this alarm",
-    ),
-    "etcd_debugging_server_lease_expired_total": ("counter", "The total number of expired leases."),
-    "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds": (
-        "histogram",
-        "The total duration in seconds of running through the send loop control stream response.",
-    ),
-    "etcd_debugging_server_watch_send_loop_progress_duration_seconds": (
-        "histogram",
-        "The total duration in seconds of running through the progress loop control stream response.",
-    ),
-    "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds": (
-        "histogram",
-        "The average duration in seconds of running through the send loop watch stream response, per event.",
-    ),
-    "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds": (
-        "histogram",
-        "The total duration in seconds of running through the send loop watch stream response all events.",
-    ),
-    "etcd_debugging_snap_save_marshalling_duration_seconds": (
-        "histogram",
-        "The marshalling cost distributions of save called by snapshot.",
-    ),
-    "etcd_debugging_snap_save_total_duration_seconds": (
-        "histogram",
-        "The total latency distributions of save called by snapshot.",
-    ),
-    "etcd_debugging_store_expires_total": ("counter", "Total number of expired keys."),
+COUNTERS = {
+    "etcd_debugging_lease_granted_total": "The total number of granted leases.",
+    "etcd_debugging_lease_renewed_total": "The number of renewed leases seen by the leader.",
+    "etcd_debugging_lease_revoked_total": "The total number of revoked leases.",
+    "etcd_debugging_mvcc_db_compaction_keys_total": "Total number of db keys compacted.",
+    "etcd_debugging_mvcc_events_total": "Total number of events sent by this member.",
+    "etcd_debugging_server_lease_expired_total": "The total number of expired leases.",
+    "etcd_debugging_store_expires_total": "Total number of expired keys.",
     "etcd_debugging_store_watch_requests_total": (
-        "counter",
-        "Total number of incoming watch requests (new or reestablished).",
+        "Total number of incoming watch requests (new or reestablished)."
     ),
-    "etcd_debugging_store_watchers": ("gauge", "Count of currently active watchers."),
-    "etcd_disk_backend_commit_duration_seconds": (
-        "histogram",
-        "The latency distributions of commit called by backend.",
-    ),
-    "etcd_disk_backend_defrag_duration_seconds": (
-        "histogram",
-        "The latency distribution of backend defragmentation.",
-    ),
-    "etcd_disk_backend_snapshot_duration_seconds": (
-        "histogram",
-        "The latency distribution of backend snapshots.",
-    ),
-    "etcd_disk_defrag_inflight": (
-        "gauge",
-        "Whether or not defrag is active on the member. 1 means active, 0 means not.",
-    ),
-    "etcd_disk_wal_fsync_duration_seconds": (
-        "histogram",
-        "The latency distributions of fsync called by WAL.",
-    ),
-    "etcd_disk_wal_write_bytes_total": ("gauge", "Total number of bytes written in WAL."),
-    "etcd_disk_wal_write_duration_seconds": (
-        "histogram",
-        "The latency distributions of write called by WAL.",
-    ),
-    "etcd_mvcc_db_open_read_transactions": ("gauge", "The number of currently open read transactions"),
-    "etcd_mvcc_db_total_size_in_bytes": (
-        "gauge",
-        "Total size of the underlying database physically allocated in bytes.",
-    ),
-    "etcd_mvcc_db_total_size_in_use_in_bytes": (
-        "gauge",
-        "Total size of the underlying database logically in use in bytes.",
-    ),
-    "etcd_mvcc_delete_total": ("counter", "Total number of deletes seen by this member."),
-    "etcd_mvcc_hash_duration_seconds": ("histogram", "The latency distribution of storage hash operation."),
-    "etcd_mvcc_hash_rev_duration_seconds": (
-        "histogram",
-        "The latency distribution of storage hash by revision operation.",
-    ),
-    "etcd_mvcc_put_total": ("counter", "Total number of puts seen by this member."),
-    "etcd_mvcc_range_total": ("counter", "Total number of ranges seen by this member."),
-    "etcd_mvcc_txn_total": ("counter", "Total number of txns seen by this member."),
-    "etcd_network_known_peers": ("gauge", "The current number of known peers."),
-    "etcd_server_apply_duration_seconds": (
-        "histogram",
-        "The latency distributions of v2 apply called by backend.",
-    ),
-    "etcd_server_feature_enabled": ("gauge", "Whether or not a feature is enabled. 1 is enabled, 0 is not."),
-    "etcd_server_go_version": (
-        "gauge",
-        "Which Go version server is running with. 1 for 'server_go_version' label with current version.",
-    ),
-    "etcd_server_has_leader": ("gauge", "Whether or not a leader exists. 1 is existence, 0 is not."),
+    "etcd_mvcc_delete_total": "Total number of deletes seen by this member.",
+    "etcd_mvcc_put_total": "Total number of puts seen by this member.",
+    "etcd_mvcc_range_total": "Total number of ranges seen by this member.",
+    "etcd_mvcc_txn_total": "Total number of txns seen by this member.",
     "etcd_server_heartbeat_send_failures_total": (
-        "counter",
-        "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
+        "The total number of leader heartbeat send failures (likely overloaded from slow disk)."
     ),
-    "etcd_server_id": (
-        "gauge",
-        "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
-    ),
-    "etcd_server_is_leader": ("gauge", "Whether or not this member is a leader. 1 if is, 0 otherwise."),
-    "etcd_server_is_learner": ("gauge", "Whether or not this member is a learner. 1 if is, 0 otherwise."),
-    "etcd_server_leader_changes_seen_total": ("counter", "The number of leader changes seen."),
+    "etcd_server_leader_changes_seen_total": "The number of leader changes seen.",
     "etcd_server_learner_promote_failures": (
-        "counter",
-        "The total number of failed learner promotions (likely learner not ready) while this member"
-        " is leader.",
+        "The total number of failed learner promotions (likely learner not ready) while this member is "
+        "leader."
     ),
     "etcd_server_learner_promote_successes": (
-        "counter",
-        "The total number of successful learner promotions while this member is leader.",
+        "The total number of successful learner promotions while this member is leader."
     ),
-    "etcd_server_proposals_applied_total": ("gauge", "The total number of consensus proposals applied."),
-    "etcd_server_proposals_committed_total": ("gauge", "The total number of consensus proposals committed."),
-    "etcd_server_proposals_failed_total": ("counter", "The total number of failed proposals seen."),
-    "etcd_server_proposals_pending": ("gauge", "The current number of pending proposals to commit."),
-    "etcd_server_quota_backend_bytes": ("gauge", "Current backend storage quota size in bytes."),
-    "etcd_server_range_duration_seconds": ("histogram", "The latency distributions of txn.Range"),
-    "etcd_server_request_duration_seconds": (
-        "histogram",
-        "Response latency distribution in seconds for each type.",
-    ),
-    "etcd_server_read_indexes_failed_total": ("counter", "The total number of failed read indexes seen."),
+    "etcd_server_proposals_failed_total": "The total number of failed proposals seen.",
+    "etcd_server_read_indexes_failed_total": "The total number of failed read indexes seen.",
     "etcd_server_slow_apply_total": (
-        "counter",
-        "The total number of slow apply requests (likely overloaded from slow disk).",
+        "The total number of slow apply requests (likely overloaded from slow disk)."
     ),
     "etcd_server_slow_read_indexes_total": (
-        "counter",
-        "The total number of pending read indexes not in sync with leader's or timed out read index"
-        " requests.",
+        "The total number of pending read indexes not in sync with leader's or timed out read index requests."
     ),
-    "etcd_server_snapshot_apply_in_progress_total": (
-        "gauge",
-        "1 if the server is applying the incoming snapshot. 0 if none.",
-    ),
-    "etcd_server_version": (
-        "gauge",
-        "Which version is running. 1 for 'server_version' label with current version.",
-    ),
-    "etcd_snap_db_fsync_duration_seconds": (
-        "histogram",
-        "The latency distributions of fsyncing .snap.db file",
-    ),
-    "etcd_snap_db_save_total_duration_seconds": (
-        "histogram",
-        "The total latency distributions of v3 snapshot save",
-    ),
-    "etcd_snap_fsync_duration_seconds": ("histogram", "The latency distributions of fsync called by snap."),
-    "etcdpy_db_file_size_bytes": (
-        "gauge",
-        "Size of the database file, including the tables that do not count towards the quota.",
-    ),
-    "etcdpy_event_loop_delay_seconds": (
-        "histogram",
-        "Delay of the heartbeat timer on the event loop.",
-    ),
-    "etcdpy_flags_info": ("gauge", "Always 1. The labels hold the flags that `etcdpyctl doctor` checks."),
-    "etcdpy_history_info": ("gauge", "Always 1, labeled with the history ID. Absent if there is none."),
-    "etcdpy_history_mismatch": ("gauge", "1 for each peer that is refused because of its history id."),
-    "etcdpy_log_lines_dropped_total": (
-        "counter",
-        "Log lines dropped because an output was blocked or failed.",
-    ),
-    "etcdpy_maintenance_actions_total": (
-        "counter",
-        "Number of automatic space maintenance actions.",
-    ),
-    "etcdpy_scheduler_backlog": (
-        "gauge",
-        "Items (RPCs, entries, leases, watchers, revisions or hashes) queued for this kind of work.",
-    ),
-    "etcdpy_scheduler_busy_seconds_total": (
-        "counter",
-        "Event loop time spent on this kind of long-running work.",
-    ),
-    "etcdpy_volume_available_bytes": ("gauge", "Free space on the volume of the database or of the log."),
-    "etcdpy_volume_size_bytes": ("gauge", "Size of the volume of the database or of the log."),
-    "etcdpy_volume_writable_bytes": (
-        "gauge",
-        "Bytes of requests that still fit on the volumes; absent while over 1 GiB is free.",
-    ),
-    "etcdpy_backup_protection_lost": (
-        "gauge",
-        "1 for each backup flag that was dropped or is empty.",
-    ),
-    # Only with --backup-url.
-    "etcdpy_backup_archived_index": ("gauge", "Index up to which all changes are known to be archived."),
-    "etcdpy_backup_archived_revision": ("gauge", "Newest revision that is known to be archived."),
-    "etcdpy_backup_damaged": (
-        "gauge",
-        "1 if a missing or damaged file was found and no base snapshot has replaced it yet.",
-    ),
-    "etcdpy_backup_failures_total": ("counter", "Number of failed attempts to read or write the archive."),
-    "etcdpy_backup_gaps_total": ("counter", "Number of gaps in the archive that this member has closed."),
-    "etcdpy_backup_last_base_timestamp_seconds": (
-        "gauge",
-        "Time of the newest known base snapshot; 0 if there is none.",
-    ),
-    "etcdpy_backup_last_check_timestamp_seconds": (
-        "gauge",
-        "When the file sizes were last checked; 0 if never.",
-    ),
-    "etcdpy_backup_last_damage_timestamp_seconds": (
-        "gauge",
-        "When missing or damaged files were last found; 0 if never.",
-    ),
-    "etcdpy_backup_last_full_read_timestamp_seconds": (
-        "gauge",
-        "When all needed files were last read; 0 if never.",
-    ),
-    "etcdpy_backup_last_gap_timestamp_seconds": ("gauge", "When this member last closed a gap; 0 if never."),
-    "etcdpy_backup_pruning_failures": ("gauge", "Consecutive failed attempts to remove old files."),
-    "etcdpy_backup_unarchived_age_seconds": (
-        "gauge",
-        "Age of the oldest change that is not known to be restorable from the archive; 0 if there is none.",
-    ),
-    "etcdpy_backup_uploader": ("gauge", "Whether this member writes the archive. 1 if it does, 0 otherwise."),
+    "etcdpy_log_lines_dropped_total": "Log lines dropped because an output was blocked or failed.",
+    "etcdpy_maintenance_actions_total": "Number of automatic space maintenance actions.",
+    "etcdpy_scheduler_busy_seconds_total": "Event loop time spent on this kind of long-running work.",
+    "etcdpy_backup_failures_total": "Number of failed attempts to read or write the archive.",
+    "etcdpy_backup_gaps_total": "Number of gaps in the archive that this member has closed.",
     # Metrics kept from earlier releases. etcd 3.7 does not have them.
-    "etcd_debugging_mvcc_range_total": ("counter", "Deprecated: use etcd_mvcc_range_total."),
-    "etcd_debugging_store_reads_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),
-    "etcd_debugging_store_writes_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),
+    "etcd_debugging_mvcc_range_total": "Deprecated: use etcd_mvcc_range_total.",
+    "etcd_debugging_store_reads_total": "Deprecated: always 0. Use /v2/stats/store.",
+    "etcd_debugging_store_writes_total": "Deprecated: always 0. Use /v2/stats/store.",
 }
+GAUGES = {
+    "etcd_cluster_version": (
+        "Which version is running. 1 for 'cluster_version' label with current cluster version"
+    ),
+    "etcd_debugging_auth_revision": "The current revision of auth store.",
+    "etcd_debugging_mvcc_compact_revision": "The revision of the last compaction in store.",
+    "etcd_debugging_mvcc_current_revision": "The current revision of store.",
+    "etcd_debugging_mvcc_db_compaction_last": (
+        "The unix time of the last db compaction. Resets to 0 on start."
+    ),
+    "etcd_debugging_mvcc_keys_total": "Total number of keys.",
+    "etcd_debugging_mvcc_pending_events_total": "Total number of pending events to be sent.",
+    "etcd_debugging_mvcc_slow_watcher_total": "Total number of unsynced slow watchers.",
+    "etcd_debugging_mvcc_total_put_size_in_bytes": "The total size of put kv pairs seen by this member.",
+    "etcd_debugging_mvcc_watch_stream_total": "Total number of watch streams.",
+    "etcd_debugging_mvcc_watcher_total": "Total number of watchers.",
+    "etcd_debugging_server_alarms": (
+        "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' "
+        "label with type of this alarm"
+    ),
+    "etcd_debugging_store_watchers": "Count of currently active watchers.",
+    "etcd_disk_defrag_inflight": (
+        "Whether or not defrag is active on the member. 1 means active, 0 means not."
+    ),
+    "etcd_disk_wal_write_bytes_total": "Total number of bytes written in WAL.",
+    "etcd_mvcc_db_open_read_transactions": "The number of currently open read transactions",
+    "etcd_mvcc_db_total_size_in_bytes": (
+        "Total size of the underlying database physically allocated in bytes."
+    ),
+    "etcd_mvcc_db_total_size_in_use_in_bytes": (
+        "Total size of the underlying database logically in use in bytes."
+    ),
+    "etcd_network_known_peers": "The current number of known peers.",
+    "etcd_server_feature_enabled": "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
+    "etcd_server_go_version": (
+        "Which Go version server is running with. 1 for 'server_go_version' label with current version."
+    ),
+    "etcd_server_has_leader": "Whether or not a leader exists. 1 is existence, 0 is not.",
+    "etcd_server_id": "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
+    "etcd_server_is_leader": "Whether or not this member is a leader. 1 if is, 0 otherwise.",
+    "etcd_server_is_learner": "Whether or not this member is a learner. 1 if is, 0 otherwise.",
+    "etcd_server_proposals_applied_total": "The total number of consensus proposals applied.",
+    "etcd_server_proposals_committed_total": "The total number of consensus proposals committed.",
+    "etcd_server_proposals_pending": "The current number of pending proposals to commit.",
+    "etcd_server_quota_backend_bytes": "Current backend storage quota size in bytes.",
+    "etcd_server_snapshot_apply_in_progress_total": (
+        "1 if the server is applying the incoming snapshot. 0 if none."
+    ),
+    "etcd_server_version": "Which version is running. 1 for 'server_version' label with current version.",
+    "etcdpy_db_file_size_bytes": (
+        "Size of the database file, including the tables that do not count towards the quota."
+    ),
+    "etcdpy_flags_info": "Always 1. The labels hold the flags that `etcdpyctl doctor` checks.",
+    "etcdpy_history_info": "Always 1, labeled with the history ID. Absent if there is none.",
+    "etcdpy_history_mismatch": "1 for each peer that is refused because of its history id.",
+    "etcdpy_scheduler_backlog": (
+        "Items (RPCs, entries, leases, watchers, revisions or hashes) queued for this kind of work."
+    ),
+    "etcdpy_volume_available_bytes": "Free space on the volume of the database or of the log.",
+    "etcdpy_volume_size_bytes": "Size of the volume of the database or of the log.",
+    "etcdpy_volume_writable_bytes": (
+        "Bytes of requests that still fit on the volumes; absent while over 1 GiB is free."
+    ),
+    "etcdpy_backup_protection_lost": "1 for each backup flag that was dropped or is empty.",
+    "etcdpy_backup_archived_index": "Index up to which all changes are known to be archived.",
+    "etcdpy_backup_archived_revision": "Newest revision that is known to be archived.",
+    "etcdpy_backup_damaged": (
+        "1 if a missing or damaged file was found and no base snapshot has replaced it yet."
+    ),
+    "etcdpy_backup_last_base_timestamp_seconds": (
+        "Time of the newest known base snapshot; 0 if there is none."
+    ),
+    "etcdpy_backup_last_check_timestamp_seconds": "When the file sizes were last checked; 0 if never.",
+    "etcdpy_backup_last_damage_timestamp_seconds": (
+        "When missing or damaged files were last found; 0 if never."
+    ),
+    "etcdpy_backup_last_full_read_timestamp_seconds": "When all needed files were last read; 0 if never.",
+    "etcdpy_backup_last_gap_timestamp_seconds": "When this member last closed a gap; 0 if never.",
+    "etcdpy_backup_pruning_failures": "Consecutive failed attempts to remove old files.",
+    "etcdpy_backup_unarchived_age_seconds": (
+        "Age of the oldest change that is not known to be restorable from the archive; 0 if there is none."
+    ),
+    "etcdpy_backup_uploader": "Whether this member writes the archive. 1 if it does, 0 otherwise.",
+}
+HISTOGRAMS = {
+    "etcd_debugging_disk_backend_commit_rebalance_duration_seconds": (
+        "The latency distributions of commit.rebalance called by bboltdb backend."
+    ),
+    "etcd_debugging_disk_backend_commit_spill_duration_seconds": (
+        "The latency distributions of commit.spill called by bboltdb backend."
+    ),
+    "etcd_debugging_disk_backend_commit_write_duration_seconds": (
+        "The latency distributions of commit.write called by bboltdb backend."
+    ),
+    "etcd_debugging_lease_ttl_total": "Bucketed histogram of lease TTLs.",
+    "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds": (
+        "Bucketed histogram of db compaction pause duration."
+    ),
+    "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds": (
+        "Bucketed histogram of db compaction total duration."
+    ),
+    "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds": (
+        "Bucketed histogram of index compaction pause duration."
+    ),
+    "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds": (
+        "The total duration in seconds of running through the send loop control stream response."
+    ),
+    "etcd_debugging_server_watch_send_loop_progress_duration_seconds": (
+        "The total duration in seconds of running through the progress loop control stream response."
+    ),
+    "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds": (
+        "The average duration in seconds of running through the send loop watch stream response, per event."
+    ),
+    "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds": (
+        "The total duration in seconds of running through the send loop watch stream response all events."
+    ),
+    "etcd_debugging_snap_save_marshalling_duration_seconds": (
+        "The marshalling cost distributions of save called by snapshot."
+    ),
+    "etcd_debugging_snap_save_total_duration_seconds": (
+        "The total latency distributions of save called by snapshot."
+    ),
+    "etcd_disk_backend_commit_duration_seconds": "The latency distributions of commit called by backend.",
+    "etcd_disk_backend_defrag_duration_seconds": "The latency distribution of backend defragmentation.",
+    "etcd_disk_backend_snapshot_duration_seconds": "The latency distribution of backend snapshots.",
+    "etcd_disk_wal_fsync_duration_seconds": "The latency distributions of fsync called by WAL.",
+    "etcd_disk_wal_write_duration_seconds": "The latency distributions of write called by WAL.",
+    "etcd_mvcc_hash_duration_seconds": "The latency distribution of storage hash operation.",
+    "etcd_mvcc_hash_rev_duration_seconds": "The latency distribution of storage hash by revision operation.",
+    "etcd_server_apply_duration_seconds": "The latency distributions of v2 apply called by backend.",
+    "etcd_server_range_duration_seconds": "The latency distributions of txn.Range",
+    "etcd_server_request_duration_seconds": "Response latency distribution in seconds for each type.",
+    "etcd_snap_db_fsync_duration_seconds": "The latency distributions of fsyncing .snap.db file",
+    "etcd_snap_db_save_total_duration_seconds": "The total latency distributions of v3 snapshot save",
+    "etcd_snap_fsync_duration_seconds": "The latency distributions of fsync called by snap.",
+    "etcdpy_event_loop_delay_seconds": "Delay of the heartbeat timer on the event loop.",
+}
+_KINDS = {"counter": COUNTERS, "gauge": GAUGES, "histogram": HISTOGRAMS}
 
 
 def family(name: str) -> Family:
-    """Return an empty metric family for a name in `METRICS`."""
-    kind, text = METRICS[name]
+    """Return an empty metric family for a name in one of the tables."""
+    [(kind, text)] = [(kind, texts[name]) for kind, texts in _KINDS.items() if name in texts]
     return Family(name, kind, text)
 
 

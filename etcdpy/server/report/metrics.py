@@ -19,7 +19,7 @@ from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.report.metric_names import family, single, times
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
@@ -55,8 +55,17 @@ def member_families(
 
 
 def _labelled(name: str, **values: str) -> Family:
+    """Return a metric whose only value is 1."""
     made = family(name)
     made.add(1, labels(**values))
+    return made
+
+
+def _by_label(name: str, label: str, values: Mapping[str, float]) -> Family:
+    """Return a metric that has one series for each value of a label."""
+    made = family(name)
+    for key, value in values.items():
+        made.add(value, labels(**{label: key}))
     return made
 
 
@@ -113,10 +122,7 @@ def _history(member: Member) -> Iterator[Family]:
     history = member.history
     if history.id:
         yield _labelled("etcdpy_history_info", history_id=f"{history.id:x}")
-    refused = family("etcdpy_history_mismatch")
-    for remote in sorted(history.foreign):
-        refused.add(1, labels(Remote=f"{remote:x}"))
-    yield refused
+    yield _by_label("etcdpy_history_mismatch", "Remote", {f"{one:x}": 1 for one in sorted(history.foreign)})
 
 
 def _known_peers(member: Member) -> Family:
@@ -136,10 +142,7 @@ def _raft(member: Member) -> Iterator[Family]:
     yield single("etcd_server_leader_changes_seen_total", counters.leader_changes)
     yield single("etcd_server_heartbeat_send_failures_total", counters.late_heartbeats)
     yield single("etcd_server_learner_promote_successes", counters.promotions)
-    failures = family("etcd_server_learner_promote_failures")
-    for reason, count in counters.failed_promotions.items():
-        failures.add(count, labels(Reason=reason))
-    yield failures
+    yield _by_label("etcd_server_learner_promote_failures", "Reason", counters.failed_promotions)
     yield single("etcd_server_slow_read_indexes_total", member.reads.slow)
     yield single("etcd_server_read_indexes_failed_total", member.reads.failed)
 
@@ -269,16 +272,12 @@ def _backend(member: Member) -> Iterator[Family]:
 
 
 def _space(space: Space) -> Iterator[Family]:
-    actions = family("etcdpy_maintenance_actions_total")
-    for action, count in space.actions.counts.items():
-        actions.add(count, labels(action=action.name.lower()))
-    yield actions
-    sizes, available = family("etcdpy_volume_size_bytes"), family("etcdpy_volume_available_bytes")
-    for name, volume in space.volumes.by_name.items():
-        sizes.add(volume.size_bytes, labels(volume=name))
-        available.add(volume.available_bytes, labels(volume=name))
-    yield sizes
-    yield available
+    actions = {action.name.lower(): count for action, count in space.actions.counts.items()}
+    yield _by_label("etcdpy_maintenance_actions_total", "action", actions)
+    volumes = space.volumes.by_name.items()
+    yield _by_label("etcdpy_volume_size_bytes", "volume", {name: one.size_bytes for name, one in volumes})
+    available = {name: one.available_bytes for name, one in volumes}
+    yield _by_label("etcdpy_volume_available_bytes", "volume", available)
     writable = family("etcdpy_volume_writable_bytes")
     if space.volumes.writable_bytes is not None:
         writable.add(space.volumes.writable_bytes)
@@ -307,11 +306,6 @@ def _old_store() -> Iterator[Family]:
 def _deprecated(member: Member) -> Iterator[Family]:
     """Yield the metrics kept from earlier releases, with their original series."""
     yield single("etcd_debugging_mvcc_range_total", member.state.store.metrics.ranges)
-    for name, actions in (
-        ("reads_total", ("get", "getRecursive")),
-        ("writes_total", ("create", "set", "update", "delete", "compareAndSwap", "compareAndDelete")),
-    ):
-        made = family(f"etcd_debugging_store_{name}")
-        for action in actions:
-            made.add(0, labels(action=action))
-        yield made
+    writes = ("create", "set", "update", "delete", "compareAndSwap", "compareAndDelete")
+    yield _by_label("etcd_debugging_store_reads_total", "action", {"get": 0, "getRecursive": 0})
+    yield _by_label("etcd_debugging_store_writes_total", "action", dict.fromkeys(writes, 0))

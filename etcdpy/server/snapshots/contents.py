@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, cast
 
 from etcdpy.raft.messages import Snapshot
 from etcdpy.state.cluster.membership import Membership
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import ConfState
     from etcdpy.server.extension import Extension
+    from etcdpy.state.cluster.membership import BucketWriter
     from etcdpy.storage import bolt
     from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.long_keys import Row
@@ -32,28 +33,9 @@ class Rows(Protocol):
     def items(self, bucket: int, /) -> Iterator[Row]: ...
 
 
-class _Buckets:
-    """Adapts a read-only view to the interface of a backend. `put` and `delete` must not be called."""
-
-    def __init__(self, view: Rows) -> None:
-        self._view = view
-
-    def get(self, bucket: Bucket, key: bytes) -> bytes | None:
-        return self._view.get(bucket, key)
-
-    def items(self, bucket: Bucket) -> Iterator[Row]:
-        return self._view.items(bucket)
-
-    def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
-        raise AssertionError("a view is read-only")
-
-    def delete(self, bucket: Bucket, key: bytes) -> None:
-        raise AssertionError("a view is read-only")
-
-
 def describe(view: Rows, extension: type[Extension]) -> tuple[Snapshot, str]:
     """Return the raft snapshot that describes a view, and the storage version (empty before etcd 3.6)."""
-    buckets = _Buckets(view)
+    buckets = cast("BucketWriter", view)  # only read here
     membership = Membership(buckets)
     head = Snapshot(
         _number(view, CONSISTENT_INDEX),

@@ -9,7 +9,6 @@ A transfer fails before it fills the volume, because the member needs free space
 
 from __future__ import annotations
 
-from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -90,17 +89,15 @@ class ReceivedDatabases:
         self.path(index).replace(place)
         sync_path(self._directory)
 
-    def clean(self) -> None:
-        """Remove databases that are incomplete or were never installed. Called when the member starts."""
-        for pattern in ("*.snap.db", "*.snap.db" + LOCK_SUFFIX):
-            for path in self._directory.glob(pattern):
-                path.unlink(missing_ok=True)
-
-    def clean_up_to(self, index: int) -> None:
-        """Remove the databases of snapshots up to `index`."""
-        for path in self._directory.glob("[0-9a-f]*.snap.db"):
-            if int(path.name.partition(".")[0], 16) <= index:
-                path.unlink(missing_ok=True)
+    def clean(self, up_to_index: int | None = None) -> None:
+        """Remove the databases up to an index. Without one, as at startup, remove all, even if incomplete."""
+        if up_to_index is None:
+            paths = [*self._directory.glob("*.snap.db"), *self._directory.glob("*.snap.db" + LOCK_SUFFIX)]
+        else:
+            complete = self._directory.glob("[0-9a-f]*.snap.db")
+            paths = [path for path in complete if int(path.name.partition(".")[0], 16) <= up_to_index]
+        for path in paths:
+            path.unlink(missing_ok=True)
 
 
 def _convert(
@@ -155,5 +152,4 @@ def _remove(path: Path) -> None:
 
 def _remove_lock(path: Path) -> None:
     """Remove the lock file that LMDB has created for a database. It contains no data."""
-    with suppress(FileNotFoundError):
-        path.with_name(path.name + LOCK_SUFFIX).unlink()
+    path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)

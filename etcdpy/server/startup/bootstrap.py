@@ -26,7 +26,7 @@ from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
-from etcdpy.server.disk.log_writer import RaftStorage
+from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
@@ -45,7 +45,7 @@ from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
     from etcdpy.config.logs.logger import Logger
@@ -102,7 +102,6 @@ class MemberParts:
     storage: RaftStorage
     history: History
     force_flag: ForceFlag
-    is_new: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,8 +214,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         _create_wal(where, cluster, files, limits, is_founder=not config.is_joining)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot_files.remove_temporary_files()
-    open_log_at = _log_opener(config, files, limits)
-    snapshot, wal_log, recovered = open_newest(snapshot_files, open_log_at)
+    snapshot, wal_log, recovered = _open_log(config, files, limits, snapshot_files)
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
     backend = _open_backend_at(databases, snapshot_index)
     identity = _identity(recovered.metadata)
@@ -234,7 +232,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         _force_new_cluster(config, identity, state, wal_log, recovered)
         log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
-        snapshot, wal_log, recovered = open_newest(snapshot_files, open_log_at)
+        snapshot, wal_log, recovered = _open_log(config, files, limits, snapshot_files)
     # Force pre-vote for an unused `--join` member. Campaigning alone would raise its term, and the other
     # founding members would mistake that for an existing cluster.
     is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
@@ -251,28 +249,26 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     )
     node = _recovered_node(raft_config, snapshot, recovered, state)
     log.info(
-        "recovered member" if not is_new else "created member",
-        **{
-            "local-member-id": f"{identity.member_id:x}",
-            "cluster-id": f"{identity.cluster_id:x}",
-            "snapshot-index": snapshot_index,
-            "commit-index": node.commit,
-            "consistent-index": backend.consistent_index,
-        },
+        "created member" if is_new else "recovered member",
+        local_member_id=f"{identity.member_id:x}",
+        cluster_id=f"{identity.cluster_id:x}",
+        snapshot_index=snapshot_index,
+        commit_index=node.commit,
+        consistent_index=backend.consistent_index,
     )
     storage = RaftStorage(
         wal_log, snapshot_files, snapshots_max=config.max_snapshots, first_snapshot_index=snapshot_index
     )
     history = _open_history(where, files, log, snapshot, recovered, backend)
     force_flag = ForceFlag(config, files, where.wal_dir, log)
-    return MemberParts(identity, node, state, storage, history, force_flag, is_new)
+    return MemberParts(identity, node, state, storage, history, force_flag)
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
     """Read the cluster membership from a member's WAL and database. Raises the same as `bootstrap`."""
     where = layout(config)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
-    snapshot, wal_log, recovered = open_newest(snapshot_files, _log_opener(config, files, DEFAULT_LIMITS))
+    snapshot, wal_log, recovered = _open_log(config, files, DEFAULT_LIMITS, snapshot_files)
     wal_log.close()
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
     identity = _identity(recovered.metadata)
@@ -289,18 +285,6 @@ def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Datab
     finally:
         backend.abandon()
     return StoredCluster(identity, history.id, voters)
-
-
-def _log_opener(
-    config: Config, files: wal.Files, limits: Limits
-) -> Callable[[wal.SnapshotRecord], tuple[wal.Log, wal.Recovered]]:
-    return partial(
-        wal.Log.open,
-        layout(config).wal_dir,
-        segment_bytes=limits.segment_bytes,
-        segments_max=config.max_wals,
-        files=files,
-    )
 
 
 def _open_history(
@@ -480,24 +464,23 @@ def first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:
     return entries
 
 
-def open_newest(
-    files: wal.SnapshotFiles, open_at: Callable[[wal.SnapshotRecord], tuple[wal.Log, wal.Recovered]]
+def _open_log(
+    config: Config, files: wal.Files, limits: Limits, snapshots: wal.SnapshotFiles
 ) -> tuple[WireSnapshot | None, wal.Log, wal.Recovered]:
     """Open the WAL at the newest snapshot that it records as committed, reading the WAL only once."""
-    for snapshot in files.valid_snapshots():
+    wal_dir = layout(config).wal_dir
+    open_at = partial(
+        wal.Log.open, wal_dir, segment_bytes=limits.segment_bytes, segments_max=config.max_wals, files=files
+    )
+    for snapshot in snapshots.valid_snapshots():
         try:
-            log, recovered = open_at(_mark_of(snapshot))
+            log, recovered = open_at(snapshot_record(snapshot))
         except wal.MissingSnapshotRecord:
             continue
         if recovered.hard_state is not None and recovered.hard_state.commit >= snapshot.metadata.index:
             return snapshot, log, recovered
         log.close()
     return (None, *open_at(wal.SnapshotRecord(0, 0, None)))
-
-
-def _mark_of(snapshot: WireSnapshot) -> wal.SnapshotRecord:
-    metadata = snapshot.metadata
-    return wal.SnapshotRecord(metadata.index, metadata.term, metadata.conf_state.SerializeToString())
 
 
 def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None:
@@ -546,15 +529,11 @@ def _recovered_node(
     That entry may be newer than the snapshot, so the node's configuration comes from the recovered
     membership.
     """
-    hard_state = recovered.hard_state
+    saved = recovered.hard_state
     applied = state.backend.consistent_index
     return RawNode(
         raft_config,
-        hard_state=(
-            HardState()
-            if hard_state is None
-            else HardState(hard_state.term, hard_state.vote, hard_state.commit)
-        ),
+        hard_state=HardState() if saved is None else HardState(saved.term, saved.vote, saved.commit),
         snapshot=None if snapshot is None else raft_codec.snapshot_from_pb(snapshot),
         entries=raft_codec.decode_entries(recovered.encoded),
         applied=applied,

@@ -74,7 +74,4 @@ class DatabaseFiles:
         self.received.install(index, self.path)
 
     def clean(self, up_to_index: int | None = None) -> None:
-        if up_to_index is None:
-            self.received.clean()
-        else:
-            self.received.clean_up_to(up_to_index)
+        self.received.clean(up_to_index)

@@ -7,6 +7,7 @@ is completed at the next startup. Nothing happens if the users were changed late
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
@@ -20,60 +21,46 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Result
 
-    Hashed = Callable[[str | None, Exception | None], None]
+    Hasher = Callable[[str, Callable[[str | None, Exception | None], None]], None]
+    Created = Callable[[Exception | None], None]
 
 ROOT = "root"
 # The auth revision once the root user exists and has its role. Disabling auth raises the revision further.
 REVISION_CREATED = 3
 
 
-class RootUserSetup:
-    """Creates the root user and enables auth."""
+def create_root_user(member: Member, hash_password: Hasher, password: str, done: Created) -> None:
+    """Create the user if necessary. `done(None)` is called when nothing is left to do."""
+    if member.state.auth.is_enabled or member.state.auth.revision > REVISION_CREATED:
+        done(None)
+        return
+    try:
+        hash_password(password, partial(_hashed, member, done))
+    except ServerError as error:
+        done(error)
 
-    def __init__(self, member: Member, hash_password: Callable[[str, Hashed], None], password: str) -> None:
-        self._member = member
-        self._hash_password = hash_password
-        self._password = password
-        self._done: Callable[[Exception | None], None] = lambda error: None
 
-    def run(self, done: Callable[[Exception | None], None]) -> None:
-        """Create the user if necessary. `done(None)` is called when nothing is left to do."""
-        self._done = done
-        if not self._is_needed():
+def _hashed(member: Member, done: Created, password_hash: str | None, error: Exception | None) -> None:
+    if password_hash is None:
+        done(error)
+        return
+    steps: list[tuple[str, Message]] = [
+        ("auth_user_add", pb.AuthUserAddRequest(name=ROOT, hashedPassword=password_hash)),
+        ("auth_user_grant_role", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)),
+        ("auth_enable", pb.AuthEnableRequest()),
+    ]
+    _propose(member, steps, done)
+
+
+def _propose(member: Member, steps: list[tuple[str, Message]], done: Created) -> None:
+    def applied(result: Result) -> None:
+        if member.state.auth.is_enabled:
+            member.log.info("authentication is enabled", user=ROOT)
             done(None)
-            return
-        try:
-            self._hash_password(self._password, self._hashed)
-        except ServerError as error:
-            done(error)
+        elif len(steps) > 1:
+            # Ignore errors until the last step, because another founding member may have done this one first.
+            _propose(member, steps[1:], done)
+        else:
+            done(result.error)
 
-    def _is_needed(self) -> bool:
-        auth = self._member.state.auth
-        return not auth.is_enabled and auth.revision <= REVISION_CREATED
-
-    def _hashed(self, password_hash: str | None, error: Exception | None) -> None:
-        if password_hash is None:
-            self._done(error)
-            return
-        steps: list[tuple[str, Message]] = [
-            ("auth_user_add", pb.AuthUserAddRequest(name=ROOT, hashedPassword=password_hash)),
-            ("auth_user_grant_role", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)),
-            ("auth_enable", pb.AuthEnableRequest()),
-        ]
-        self._propose(steps)
-
-    def _propose(self, steps: list[tuple[str, Message]]) -> None:
-        kind, request = steps[0]
-
-        def applied(result: Result) -> None:
-            if self._member.state.auth.is_enabled:
-                self._member.log.info("authentication is enabled", user=ROOT)
-                self._done(None)
-            elif len(steps) > 1:
-                # Ignore errors until the last step, because another founding member may have done this step
-                # first.
-                self._propose(steps[1:])
-            else:
-                self._done(result.error)
-
-        self._member.propose_internal(kind, request, applied)
+    member.propose_internal(*steps[0], applied)
