@@ -78,5 +78,5 @@ def encode_conf_state(conf_state: ConfState) -> bytes:
     fields: dict[str, object] = {"voters": conf_state.voters} if conf_state.voters else {}
     if conf_state.learners:
         fields["learners"] = conf_state.learners
-    fields["auto_leave"] = conf_state.auto_leave
+    fields["auto_leave"] = False  # true only in a joint configuration
     return json.dumps(fields, separators=(",", ":")).encode()
