@@ -15,34 +15,30 @@ from typing import Final, NoReturn
 
 from etcdpy.net.http2 import frames
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode, StreamFault
+from etcdpy.net.http2.floods import FloodGuard
 from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, STREAM_ID_MAX, WINDOW_MAX, WINDOW_UPDATE
-from etcdpy.net.http2.handler import Handler
+from etcdpy.net.http2.handler import BoundHandler, Handler, ignore
+from etcdpy.net.http2.header_block import HeaderBlock
 from etcdpy.net.http2.headers import Field, RequestHeaders, build_request, build_trailers
 from etcdpy.net.http2.hpack import Decoder
-from etcdpy.net.http2.keepalive import Keepalive, PingPolicy
-from etcdpy.net.http2.limits import Limits, TokenBucket
+from etcdpy.net.http2.keepalive import Keepalive
+from etcdpy.net.http2.limits import Limits
 from etcdpy.net.http2.queue_memory import QueueMemory
 from etcdpy.net.http2.receive_windows import ReceiveWindows
 from etcdpy.net.http2.request_cache import RequestCache
 from etcdpy.net.http2.sender import BYTES_UNLIMITED, Stream
 from etcdpy.net.http2.stalls import StallCheck
-from etcdpy.net.http2.stream_states import State, Verdict, verdict_on
+from etcdpy.net.http2.stream_states import StreamState, Verdict, verdict_on
 from etcdpy.proto.wire.integers import read_u32
 
-_OPEN: Final = State.OPEN
-_HALF_CLOSED_REMOTE: Final = State.HALF_CLOSED_REMOTE
+_OPEN: Final = StreamState.OPEN
+_HALF_CLOSED_REMOTE: Final = StreamState.HALF_CLOSED_REMOTE
 _SHUTDOWN_PING: Final = b"\0drain\0\0"
 _KEEPALIVE_PING: Final = b"\0alive\0\0"
-_SKIPPED_RANGES_MAX: Final = 64
-"""Maximum ranges of skipped stream IDs to track. Untracked skipped IDs get a less precise error code."""
 
 FRAMES_UNLIMITED: Final = 1 << 31
 
 _FrameMethod = Callable[[int, int, bytes, int, int], None]
-
-
-def _ignore(*arguments: object) -> None:
-    """Do nothing. This replaces the frame handlers and callbacks once the connection is closed."""
 
 
 class Engine(ReceiveWindows):
@@ -56,19 +52,12 @@ class Engine(ReceiveWindows):
         self, handler: Handler, limits: Limits | None = None, *, now: float, memory: QueueMemory | None = None
     ) -> None:
         limits = Limits() if limits is None else limits
-        super().__init__(limits, handler.on_writable, QueueMemory() if memory is None else memory)
-        self._deliver_reset: Callable[[int, int], None] = handler.on_reset
-        self._deliver_trailers: Callable[[int, tuple[tuple[str, str], ...]], None] = handler.on_trailers
-        self._deliver_headers: Callable[[int, RequestHeaders, bool], None] = handler.on_headers
-        self._deliver_data: Callable[[int, bytes, bool], None] = handler.on_data
-        self._deliver_request: Callable[[int, RequestHeaders, bytes], None] = handler.on_request
-        self._now = self.received_at = self._started_at = now
+        super().__init__(limits, BoundHandler(handler), QueueMemory() if memory is None else memory)
+        self._now = self.received_at = now
         self.closed = False
         """The connection has ended: write what `data_to_send` still returns, then close the transport."""
         self.fault: ConnectionFault | None = None
         """The error that ended the connection, or None if it is open or was ended by `close`."""
-        self.is_stalled = False
-        """Whether the connection was closed because the peer stopped reading."""
         self.has_more = False
         """`receive_data` stopped at one of its limits. Call it again, with b"" if no data has arrived."""
         self.is_draining = False
@@ -77,41 +66,32 @@ class Engine(ReceiveWindows):
         self._next_frame_start = 0
         """Offset of the next frame in the input. A frame handler may advance it to consume more frames."""
         self._preface_left = frames.PREFACE
-        self._build_tables()
+        self._usual_table = self._build_table()
+        self._table = self._table_with_only(
+            frames.SETTINGS, self._on_first_settings, self._on_missing_settings
+        )
         # Requests.
-        self._decoder = Decoder(
+        decoder = Decoder(
             table_bytes=limits.header_table_bytes,
             list_bytes_max=limits.header_list_bytes_max,
             fields_max=limits.header_fields_max,
         )
-        self._cache = RequestCache(self._decoder, limits.header_list_bytes_max, limits.header_fields_max)
-        self._cached_requests = self._cache.exact
+        self._cache = RequestCache(decoder, limits.header_list_bytes_max, limits.header_fields_max)
+        self._block: HeaderBlock | None = None
         self._last_stream_id = 0
-        self._skipped_ids: list[range] = []
         self._streams_max = limits.streams_max
-        # The header block that is being received.
-        self._block_fragments: list[bytes] = []
-        self._block_bytes = 0
-        self._block_stream_id = 0
-        self._block_flags = 0
-        self._block_deadline = inf
         # Flood protection and timeouts.
-        self._peer_resets = TokenBucket(limits.peer_resets_burst, limits.peer_resets_per_second, now)
-        self._our_resets = TokenBucket(limits.our_resets_burst, limits.our_resets_per_second, now)
-        self._settings = TokenBucket(limits.settings_burst, limits.settings_per_second, now)
-        self._empty_frames = TokenBucket(limits.empty_frames_burst, limits.empty_frames_per_second, now)
-        self._ping_policy = PingPolicy(limits, now)
+        self._floods = FloodGuard(limits, now)
         self._keepalive = Keepalive(limits)
         self._settings_deadline = now + limits.settings_ack_seconds
+        self._preface_deadline = now + limits.preface_seconds
         self._shutdown_deadline = inf
         self._stalls = StallCheck(limits, now)
-        self._granted_bytes = self._send_window
-        """Total connection-level send window that the peer has granted so far, in bytes."""
         self._send_preface()
 
-    def _build_tables(self) -> None:
-        """Build the dispatch tables, indexed by frame type, for each phase of the connection."""
-        self._usual_table: tuple[_FrameMethod, ...] = (
+    def _build_table(self) -> tuple[_FrameMethod, ...]:
+        """Return the usual dispatch table, indexed by frame type."""
+        return (
             self._on_data,
             self._on_headers,
             self._on_priority,
@@ -124,12 +104,14 @@ class Engine(ReceiveWindows):
             self._on_stray_continuation,
             self._on_unknown,
         )
-        preface: list[_FrameMethod] = [self._on_missing_settings] * len(self._usual_table)
-        preface[frames.SETTINGS] = self._on_first_settings
-        block: list[_FrameMethod] = [self._on_interrupted_block] * len(self._usual_table)
-        block[frames.CONTINUATION] = self._on_continuation
-        self._block_table: tuple[_FrameMethod, ...] = tuple(block)
-        self._table: tuple[_FrameMethod, ...] = tuple(preface)
+
+    def _table_with_only(
+        self, frame_type: int, method: _FrameMethod, refuse: _FrameMethod
+    ) -> tuple[_FrameMethod, ...]:
+        """Return the dispatch table for a phase in which only one frame type is allowed."""
+        table = [refuse] * len(self._usual_table)
+        table[frame_type] = method
+        return tuple(table)
 
     def _send_preface(self) -> None:
         """Send the server's SETTINGS and enlarge the connection's receive window."""
@@ -153,6 +135,11 @@ class Engine(ReceiveWindows):
     def open_streams(self) -> int:
         """Number of requests without a complete response."""
         return len(self._streams)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the connection was closed because the peer stopped reading."""
+        return self._stalls.has_ended_connection
 
     @property
     def drained(self) -> bool:
@@ -179,10 +166,8 @@ class Engine(ReceiveWindows):
         """End all streams after the transport was closed; `on_reset` is called for each."""
         self.close(ErrorCode.CANCEL, "connection lost")
         self._output.clear()
-        # Break the reference cycles through the frame methods and the handler.
-        self._table = self._usual_table = self._block_table = ()
-        self._deliver_headers = self._deliver_data = self._deliver_request = _ignore
-        self._deliver_reset = self._deliver_trailers = self._on_writable = _ignore
+        self._table = self._usual_table = ()  # break the reference cycles through the frame methods
+        self._handler.detach()
 
     def receive_data(
         self,
@@ -236,18 +221,17 @@ class Engine(ReceiveWindows):
         unread = self._stalls.unread_streams(self._streams, now, unread_seconds)
         for stream_id in unread:
             self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM))
-            self._drop_stream(stream_id, State.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
+            self._drop_stream(stream_id, StreamState.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
         return len(unread)
 
     # Timeouts.
 
     def _check_deadlines(self, now: float) -> None:
-        limits = self._limits
-        if self._table is not self._usual_table:
-            if now >= self._block_deadline:
+        if self._block is not None:
+            if now >= self._block.deadline:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block was not finished in time")
-            if self._block_deadline == inf and now >= self._started_at + limits.preface_seconds:
-                raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "preface was not received in time")
+        elif self._table is not self._usual_table and now >= self._preface_deadline:
+            raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "preface was not received in time")
         if now >= self._settings_deadline:
             raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "our SETTINGS were not acknowledged in time")
         if now >= self._shutdown_deadline:
@@ -262,7 +246,7 @@ class Engine(ReceiveWindows):
         queued, dequeued = self.queued_bytes, self._dequeued_bytes
         direct = self._granted_bytes - self._send_window - dequeued
         if self._stalls.is_stalled(now, queued, dequeued, direct, unread_seconds) and not self._has_reader():
-            self.is_stalled = True
+            self._stalls.has_ended_connection = True
             read = self._stalls.progress(dequeued)
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"{queued} bytes are queued, {read} were read")
 
@@ -284,7 +268,7 @@ class Engine(ReceiveWindows):
     def _end_connection(self, code: ErrorCode, reason: str) -> None:
         self.closed = True
         self._unparsed = b""
-        self._table = (_ignore,) * len(self._usual_table)
+        self._table = (ignore,) * len(self._usual_table)
         self._write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
         self.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full
         stream_ids = list(self._streams)
@@ -293,29 +277,20 @@ class Engine(ReceiveWindows):
         self._streams.clear()
         self._ready.clear()
         for stream_id in stream_ids:
-            self._deliver_reset(stream_id, code)
+            self._handler.on_reset(stream_id, code)
 
     def _fail_stream(self, stream_id: int, code: ErrorCode, reason: str) -> None:
-        """Reset a stream after a protocol error by the peer. Too many such errors close the connection.
-
-        A flood of stream errors is an attack (MadeYouReset): the server may keep working on each request,
-        while the stream no longer counts against the peer's concurrency limit.
-        """
-        if not self._our_resets.take(self._now):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"too many stream errors, last: {reason}")
+        """Reset a stream after a protocol error by the peer. Too many such errors close the connection."""
+        self._floods.count_stream_error(self._now, reason)
         self._write_control(frames.encode_rst_stream(stream_id, code))
-        self._drop_stream(stream_id, State.RESET_BY_US, code)
+        self._drop_stream(stream_id, StreamState.RESET_BY_US, code)
 
-    def _drop_stream(self, stream_id: int, state: State, code: int) -> None:
-        self._resets.add(stream_id, state)
+    def _drop_stream(self, stream_id: int, state: StreamState, code: int) -> None:
+        self._history.add(stream_id, state)
         stream = self._streams.pop(stream_id, None)
         if stream is not None:
             self._drop_queue(stream)
-            self._deliver_reset(stream_id, code)
-
-    def _count_empty_frame(self) -> None:
-        if not self._empty_frames.take(self._now):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without effect")
+            self._handler.on_reset(stream_id, code)
 
     # Parsing.
 
@@ -367,11 +342,11 @@ class Engine(ReceiveWindows):
         self._table = self._usual_table
         self._on_settings(flags, stream_id, data, start, end)
 
-    def _closed_state(self, stream_id: int) -> State:
+    def _closed_state(self, stream_id: int) -> StreamState:
         """Return the state of a stream that is not in `_streams`."""
         if stream_id > self._last_stream_id or not stream_id & 1:
-            return State.IDLE
-        return self._resets.state_of(stream_id)
+            return StreamState.IDLE
+        return self._history.state_of(stream_id)
 
     def _accepts(self, frame_type: int, stream_id: int, stream: Stream | None) -> bool:
         """Return whether the stream's state allows this frame type.
@@ -436,11 +411,11 @@ class Engine(ReceiveWindows):
             return
         if ended:
             stream.state = _HALF_CLOSED_REMOTE
-            self._deliver_data(stream_id, data[start:end], True)
+            self._handler.on_data(stream_id, data[start:end], True)
         elif start == end:
-            self._count_empty_frame()
+            self._floods.count_empty_frame(self._now)
         else:
-            self._deliver_data(stream_id, data[start:end], False)
+            self._handler.on_data(stream_id, data[start:end], False)
 
     def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
         """Check the stream's receive window and replenish it if needed. Return False if it is exceeded."""
@@ -472,37 +447,27 @@ class Engine(ReceiveWindows):
             if flags & 1 or not self._take_whole_request(stream_id, data, start, end):
                 self._take_block(stream_id, flags & 1, data[start:end])
             return
-        self._block_stream_id = stream_id
-        self._block_flags = flags
-        self._block_fragments = [data[start:end]]
-        self._block_bytes = end - start
-        self._block_deadline = self._now + self._limits.header_block_seconds
-        self._table = self._block_table
+        self._block = HeaderBlock(self._limits, stream_id, flags & 1, data[start:end], self._now)
+        self._table = self._table_with_only(
+            frames.CONTINUATION, self._on_continuation, self._on_interrupted_block
+        )
 
     def _on_continuation(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        if stream_id != self._block_stream_id:
+        block = self._block
+        if block is None or stream_id != block.stream_id:
             self._on_interrupted_block(flags, stream_id, data, start, end)
-        self._block_fragments.append(data[start:end])
-        self._block_bytes += end - start
-        limits = self._limits
-        if (
-            self._block_bytes > limits.header_block_bytes_max
-            or len(self._block_fragments) > limits.continuation_frames_max + 1
-        ):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")
+        block.add(data[start:end])
         if flags & frames.FLAG_END_HEADERS:
-            block = b"".join(self._block_fragments)
-            self._block_fragments = []
-            self._block_deadline = inf
-            self._table = self._usual_table
-            self._take_block(stream_id, self._block_flags & 1, block)
+            self._block, self._table = None, self._usual_table
+            self._take_block(stream_id, block.ended, b"".join(block.fragments))
 
     def _on_interrupted_block(
         self, flags: int, stream_id: int, data: bytes, start: int, end: int
     ) -> NoReturn:
+        assert self._block is not None, "no header block is open"
         raise ConnectionFault(
             ErrorCode.PROTOCOL_ERROR,
-            f"only CONTINUATION for stream {self._block_stream_id} may follow its HEADERS",
+            f"only CONTINUATION for stream {self._block.stream_id} may follow its HEADERS",
         )
 
     def _on_stray_continuation(
@@ -549,7 +514,7 @@ class Engine(ReceiveWindows):
         ):
             return False
         block = data[start:end]
-        headers = self._cached_requests.get(block) or self._cache.find_similar(block)
+        headers = self._cache.exact.get(block) or self._cache.find_similar(block)
         if headers is None:
             return False
         self._last_stream_id = stream_id
@@ -561,7 +526,7 @@ class Engine(ReceiveWindows):
         if self._received_bytes >= self._connection_window_step:
             self._return_connection_window()
         self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None, self._now)
-        self._deliver_request(stream_id, headers, data[body_start:body_end])
+        self._handler.on_request(stream_id, headers, data[body_start:body_end])
         return True
 
     def _take_block(self, stream_id: int, ended: int, block: bytes) -> None:
@@ -570,13 +535,12 @@ class Engine(ReceiveWindows):
         The block is decoded even for a refused stream, to keep the HPACK table in sync with the peer's.
         """
         if stream_id <= self._last_stream_id or not stream_id & 1:
-            self._take_trailers(stream_id, ended, self._decoder.decode(block))
+            self._take_trailers(stream_id, ended, self._cache.decoder.decode(block))
             return
-        if stream_id - self._last_stream_id > 2 and len(self._skipped_ids) < _SKIPPED_RANGES_MAX:
-            # Skipped stream IDs can never be used later (RFC 9113 section 5.1.1).
-            self._skipped_ids.append(range(self._last_stream_id + 1, stream_id))
+        if stream_id - self._last_stream_id > 2:
+            self._history.skip(range(self._last_stream_id + 1, stream_id))
         self._last_stream_id = stream_id
-        headers = self._cached_requests.get(block) or self._cache.find_similar(block)
+        headers = self._cache.exact.get(block) or self._cache.find_similar(block)
         if headers is None:
             headers = self._decode_request(stream_id, block)
             if headers is None:
@@ -592,11 +556,11 @@ class Engine(ReceiveWindows):
         else:
             state = _HALF_CLOSED_REMOTE if ended else _OPEN
             self._streams[stream_id] = Stream(state, self._peer_window_initial, content_bytes, self._now)
-            self._deliver_headers(stream_id, headers, bool(ended))
+            self._handler.on_headers(stream_id, headers, bool(ended))
 
     def _decode_request(self, stream_id: int, block: bytes) -> RequestHeaders | None:
         """Decode a block that is not in the cache. Reset the stream and return None if it is malformed."""
-        fields = self._decoder.decode(block)
+        fields = self._cache.decoder.decode(block)
         if fields is None:
             self._fail_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "header list too large")
             return None
@@ -610,7 +574,7 @@ class Engine(ReceiveWindows):
 
     def _take_trailers(self, stream_id: int, ended: int, fields: list[Field] | None) -> None:
         """Handle HEADERS for a stream id that was used or skipped before: trailers, or an error."""
-        if not stream_id & 1 or any(stream_id in skipped for skipped in self._skipped_ids):
+        if not stream_id & 1 or self._history.was_skipped(stream_id):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"stream {stream_id} cannot be opened")
         stream = self._streams.get(stream_id)
         if not self._accepts(HEADERS, stream_id, stream):
@@ -628,14 +592,14 @@ class Engine(ReceiveWindows):
             self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers must end the stream")
         elif stream.content_bytes_left is None or self._count_content(stream_id, stream, 0, 1):
             stream.state = _HALF_CLOSED_REMOTE
-            self._deliver_trailers(stream_id, trailers)
+            self._handler.on_trailers(stream_id, trailers)
 
     def _refuse(self, stream_id: int) -> None:
         """Refuse a new stream. The peer may retry the request elsewhere (section 8.7)."""
         if self.is_draining:
             # No RST_STREAM is needed: the peer has received our GOAWAY.
-            self._resets.add(stream_id, State.RESET_BY_US)
-            self._count_empty_frame()
+            self._history.add(stream_id, StreamState.RESET_BY_US)
+            self._floods.count_empty_frame(self._now)
         else:
             self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many concurrent streams")
 
@@ -645,7 +609,7 @@ class Engine(ReceiveWindows):
         """Validate and rate-limit a PRIORITY frame, but ignore its content, as RFC 9113 recommends."""
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
-        self._count_empty_frame()
+        self._floods.count_empty_frame(self._now)
         if end - start != 5:
             if stream_id not in self._streams:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
@@ -659,9 +623,9 @@ class Engine(ReceiveWindows):
         if stream is None:
             self._accepts(RST_STREAM, stream_id, None)
             return
-        if stream.is_reset_wasteful(self._now) and not self._peer_resets.take(self._now):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
-        self._drop_stream(stream_id, State.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
+        if stream.is_reset_wasteful(self._now):
+            self._floods.count_peer_reset(self._now)
+        self._drop_stream(stream_id, StreamState.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
 
     def _on_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle SETTINGS and its acknowledgement (section 6.5)."""
@@ -672,49 +636,14 @@ class Engine(ReceiveWindows):
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgement with a payload")
             if self._settings_deadline != inf:
                 self._settings_deadline = inf
-                self._decoder.settings_acknowledged()
+                self._cache.decoder.settings_acknowledged()
             else:
-                self._count_empty_frame()
+                self._floods.count_empty_frame(self._now)
             return
         if (end - start) % 6:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid size")
-        if not self._settings.take(self._now):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many SETTINGS")
-        window = self._peer_window_initial
-        for name, value in frames.SETTING.iter_unpack(data[start:end]):
-            if name == frames.SETTING_INITIAL_WINDOW_SIZE:
-                if value > WINDOW_MAX:
-                    raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"initial window of {value}")
-                window = value
-            else:
-                self._apply_setting(name, value)
-        if window != self._peer_window_initial:
-            self._shift_windows(window - self._peer_window_initial)
-            self._peer_window_initial = window
-        self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
-        self._write_control(frames.SETTINGS_ACK)
-
-    def _apply_setting(self, name: int, value: int) -> None:
-        """Apply a setting of section 6.5.2; unknown settings are ignored."""
-        if name == frames.SETTING_HEADER_TABLE_SIZE:
-            self._encoder.limit_table(value)
-        elif name == frames.SETTING_MAX_FRAME_SIZE:
-            if not frames.FRAME_BYTES_DEFAULT <= value <= frames.FRAME_BYTES_LARGEST:
-                raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"maximum frame size of {value}")
-            # Cap the frame size: frames cannot be interleaved, so a huge one would block other streams.
-            self._peer_frame_bytes_max = min(
-                value, max(self._limits.write_bytes // 4, frames.FRAME_BYTES_DEFAULT)
-            )
-        elif name == frames.SETTING_ENABLE_PUSH and value > 1:
-            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"ENABLE_PUSH of {value}")
-
-    def _shift_windows(self, difference: int) -> None:
-        """Apply a new initial window to every open stream (section 6.9.2). Windows may become negative."""
-        for stream_id, stream in self._streams.items():
-            stream.send_window += difference
-            if stream.send_window > WINDOW_MAX:
-                raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"window of stream {stream_id} overflows")
-            self._mark_ready(stream_id, stream)
+        self._floods.count_settings(self._now)
+        self._apply_settings(data[start:end])
 
     def _on_push_promise(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> NoReturn:
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "clients cannot push")
@@ -730,12 +659,11 @@ class Engine(ReceiveWindows):
             if payload == _SHUTDOWN_PING and self._shutdown_deadline != inf:
                 self._start_draining()
             elif payload != _KEEPALIVE_PING:
-                self._count_empty_frame()
+                self._floods.count_empty_frame(self._now)
             return
         self._write_control(frames.encode_ping(payload, ack=True))
         has_sent, self._has_sent_since_ping = self._has_sent_since_ping, False
-        if not self._ping_policy.allows(self._now, has_sent=has_sent, has_streams=bool(self._streams)):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")
+        self._floods.count_ping(self._now, has_sent=has_sent, has_streams=bool(self._streams))
 
     def _on_goaway(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Validate a GOAWAY (section 6.8). It has no effect, because a server never opens streams."""
@@ -743,7 +671,7 @@ class Engine(ReceiveWindows):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if end - start < 8:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY has an invalid size")
-        self._count_empty_frame()
+        self._floods.count_empty_frame(self._now)
 
     def _on_window_update(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle WINDOW_UPDATE by enlarging a send window (section 6.9)."""
@@ -772,4 +700,4 @@ class Engine(ReceiveWindows):
 
     def _on_unknown(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Ignore a frame of unknown type (section 4.1), but count it against the flood limit."""
-        self._count_empty_frame()
+        self._floods.count_empty_frame(self._now)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.net.http2.headers import RequestHeaders
 
 
@@ -28,3 +30,24 @@ class Handler(Protocol):
 
     def on_writable(self, stream_id: int) -> None:
         """Called when a stream's send queue has drained back down to `Limits.writable_bytes`."""
+
+
+class BoundHandler:
+    """The methods of a `Handler`, looked up once, because compiled code calls a protocol's methods slowly."""
+
+    def __init__(self, handler: Handler) -> None:
+        self.on_headers: Callable[[int, RequestHeaders, bool], None] = handler.on_headers
+        self.on_request: Callable[[int, RequestHeaders, bytes], None] = handler.on_request
+        self.on_data: Callable[[int, bytes, bool], None] = handler.on_data
+        self.on_trailers: Callable[[int, tuple[tuple[str, str], ...]], None] = handler.on_trailers
+        self.on_reset: Callable[[int, int], None] = handler.on_reset
+        self.on_writable: Callable[[int], None] = handler.on_writable
+
+    def detach(self) -> None:
+        """Ignore all further events. This breaks the reference cycle between the engine and its handler."""
+        self.on_headers = self.on_request = self.on_data = ignore
+        self.on_trailers = self.on_reset = self.on_writable = ignore
+
+
+def ignore(*arguments: object) -> None:
+    """Do nothing. This replaces the frame handlers and callbacks once the connection is closed."""

@@ -1,20 +1,19 @@
 """Inbound flow control of the HTTP/2 engine (RFC 9113 section 6.9): how much the peer may send."""
 
-from collections.abc import Callable
-
 from etcdpy.net.http2 import frames
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
+from etcdpy.net.http2.handler import BoundHandler
 from etcdpy.net.http2.limits import Limits
 from etcdpy.net.http2.queue_memory import QueueMemory
 from etcdpy.net.http2.sender import Sender, Stream
-from etcdpy.net.http2.stream_states import State
+from etcdpy.net.http2.stream_states import StreamState
 
 
 class ReceiveWindows(Sender):
     """Replenishes the receive windows with WINDOW_UPDATE, for the connection and for unpaused streams."""
 
-    def __init__(self, limits: Limits, on_writable: Callable[[int], object], memory: QueueMemory) -> None:
-        super().__init__(limits, on_writable, memory)
+    def __init__(self, limits: Limits, handler: BoundHandler, memory: QueueMemory) -> None:
+        super().__init__(limits, handler, memory)
         self._received_bytes = 0
         """DATA bytes received since the last connection-level WINDOW_UPDATE."""
         self._connection_window_step = limits.connection_window_bytes // 4
@@ -35,13 +34,13 @@ class ReceiveWindows(Sender):
         stream = self._streams.get(stream_id)
         if stream is not None and stream.is_paused:
             stream.is_paused = False
-            if stream.received_bytes >= self._stream_window_step and stream.state == State.OPEN:
+            if stream.received_bytes >= self._stream_window_step and stream.state == StreamState.OPEN:
                 self._return_stream_window(stream_id, stream)
 
     def expect(self, stream_id: int, size: int) -> None:
         """Enlarge a stream's receive window so that the peer can send `size` more bytes without waiting."""
         stream = self._streams.get(stream_id)
-        if stream is not None and stream.state == State.OPEN and stream.received_bytes + size > 0:
+        if stream is not None and stream.state == StreamState.OPEN and stream.received_bytes + size > 0:
             self._write_control(frames.encode_window_update(stream_id, stream.received_bytes + size))
             stream.received_bytes = -size
 
@@ -51,7 +50,7 @@ class ReceiveWindows(Sender):
         self._stream_window_step = max(1, size // 4)
         self._write_control(frames.encode_settings({frames.SETTING_INITIAL_WINDOW_SIZE: size}))
         for stream_id, stream in self._streams.items():
-            if not stream.is_paused and stream.state == State.OPEN and stream.received_bytes > 0:
+            if not stream.is_paused and stream.state == StreamState.OPEN and stream.received_bytes > 0:
                 self._return_stream_window(stream_id, stream)  # received data may already fill the new window
 
     def _return_connection_window(self) -> None:

@@ -51,7 +51,7 @@ class RequestCache:
     """The cached request headers of one connection. It must see header blocks in arrival order."""
 
     def __init__(self, decoder: Decoder, list_bytes_max: int, fields_max: int) -> None:
-        self._decoder = decoder
+        self.decoder = decoder
         self._list_bytes_max = list_bytes_max
         self._fields_max = min(fields_max - 1, TEMPLATE_FIELDS_MAX)
         self.exact: dict[bytes, RequestHeaders] = {}
@@ -69,7 +69,7 @@ class RequestCache:
         """
         if len(block) > BLOCK_BYTES_MAX:
             return None
-        split = self._decoder.split_literal(block)
+        split = self.decoder.split_literal(block)
         if split is None:
             return None
         fields, index, name, text = split
@@ -78,7 +78,7 @@ class RequestCache:
         template = self._find_template(fields, name, index)
         if template is None:
             return None
-        field = self._decoder.insert_literal(name, text)
+        field = self.decoder.insert_literal(name, text)
         return None if field is None else template.headers.with_field(template.position, field)
 
     def _find_indexed(self, fields: list[Any]) -> RequestHeaders | None:
@@ -105,13 +105,13 @@ class RequestCache:
 
     def add(self, block: bytes, fields: list[Field], headers: RequestHeaders) -> None:
         """Cache the block that `Decoder.decode` has just decoded."""
-        if not self._decoder.has_changed_table:
+        if not self.decoder.has_changed_table:
             if len(block) <= BLOCK_BYTES_MAX:
                 if len(self.exact) >= BLOCKS_MAX:
                     self.exact.clear()
                 self.exact[block] = headers
             return
-        literal_position = self._decoder.literal_position
+        literal_position = self.decoder.literal_position
         if literal_position is not None:
             self._add_template(fields, literal_position)
 

@@ -7,18 +7,19 @@ stream. A 100 MB response is therefore in memory only once, and delays other str
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from math import inf
 from typing import Final
 
 from etcdpy.net.http2 import frames
-from etcdpy.net.http2.errors import ErrorCode
-from etcdpy.net.http2.frames import DATA, FLAG_END_HEADERS, FLAG_END_STREAM, FRAME_HEADER, HEADERS
+from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
+from etcdpy.net.http2.frames import DATA, FLAG_END_HEADERS, FLAG_END_STREAM, FRAME_HEADER, HEADERS, WINDOW_MAX
+from etcdpy.net.http2.handler import BoundHandler
 from etcdpy.net.http2.headers import HeaderList, PreparedHeaders
 from etcdpy.net.http2.hpack import Encoder
 from etcdpy.net.http2.limits import Limits
 from etcdpy.net.http2.queue_memory import QueueMemory
-from etcdpy.net.http2.stream_states import ResetHistory, State
+from etcdpy.net.http2.stream_states import StreamHistory, StreamState
 
 CHUNK_BYTES: Final = 64 * 1024
 """Target size of the chunks into which `ChunkedParts` joins its parts.
@@ -90,7 +91,9 @@ class Stream:
         "unread_since",
     )
 
-    def __init__(self, state: State, send_window: int, content_bytes_left: int | None, now: float) -> None:
+    def __init__(
+        self, state: StreamState, send_window: int, content_bytes_left: int | None, now: float
+    ) -> None:
         self.state = state
         self.opened_at = now
         self.send_window = send_window
@@ -132,12 +135,12 @@ class Stream:
 class Sender:
     """Manages the send queues of all streams, the send windows, and the output buffer for the next write."""
 
-    def __init__(self, limits: Limits, on_writable: Callable[[int], object], memory: QueueMemory) -> None:
+    def __init__(self, limits: Limits, handler: BoundHandler, memory: QueueMemory) -> None:
         self._limits = limits
         self._memory = memory
-        self._on_writable = on_writable
+        self._handler = handler
         self._streams: dict[int, Stream] = {}
-        self._resets = ResetHistory()
+        self._history = StreamHistory()
         self._encoder = Encoder(table_bytes_max=limits.encoder_table_bytes_max)
         self._output: list[bytes | memoryview] = []
         self._control_bytes = 0
@@ -152,6 +155,8 @@ class Sender:
         self._dequeued_bytes = 0
         """Total DATA bytes taken from the queues since the connection was opened."""
         self._send_window = frames.WINDOW_DEFAULT
+        self._granted_bytes = frames.WINDOW_DEFAULT
+        """Total connection-level send window that the peer has granted so far, in bytes."""
         self._peer_window_initial = frames.WINDOW_DEFAULT
         self._peer_frame_bytes_max = frames.FRAME_BYTES_DEFAULT
         self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
@@ -301,7 +306,7 @@ class Sender:
             return False
         self._drop_queue(stream)
         self._write_control(frames.encode_rst_stream(stream_id, code))
-        self._resets.add(stream_id, State.RESET_BY_US)
+        self._history.add(stream_id, StreamState.RESET_BY_US)
         return True
 
     # The transport.
@@ -334,6 +339,46 @@ class Sender:
         self._write_budget = self._write_budget_full
         self._control_bytes = 0
         return data
+
+    # The peer's settings.
+
+    def _apply_settings(self, payload: bytes) -> None:
+        """Apply and acknowledge the peer's SETTINGS."""
+        window = self._peer_window_initial
+        for name, value in frames.SETTING.iter_unpack(payload):
+            if name == frames.SETTING_INITIAL_WINDOW_SIZE:
+                if value > WINDOW_MAX:
+                    raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"initial window of {value}")
+                window = value
+            else:
+                self._apply_setting(name, value)
+        if window != self._peer_window_initial:
+            self._shift_windows(window - self._peer_window_initial)
+            self._peer_window_initial = window
+        self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
+        self._write_control(frames.SETTINGS_ACK)
+
+    def _apply_setting(self, name: int, value: int) -> None:
+        """Apply a setting of section 6.5.2; unknown settings are ignored."""
+        if name == frames.SETTING_HEADER_TABLE_SIZE:
+            self._encoder.limit_table(value)
+        elif name == frames.SETTING_MAX_FRAME_SIZE:
+            if not frames.FRAME_BYTES_DEFAULT <= value <= frames.FRAME_BYTES_LARGEST:
+                raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"maximum frame size of {value}")
+            # Cap the frame size: frames cannot be interleaved, so a huge one would block other streams.
+            self._peer_frame_bytes_max = min(
+                value, max(self._limits.write_bytes // 4, frames.FRAME_BYTES_DEFAULT)
+            )
+        elif name == frames.SETTING_ENABLE_PUSH and value > 1:
+            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"ENABLE_PUSH of {value}")
+
+    def _shift_windows(self, difference: int) -> None:
+        """Apply a new initial window to every open stream (section 6.9.2). Windows may become negative."""
+        for stream_id, stream in self._streams.items():
+            stream.send_window += difference
+            if stream.send_window > WINDOW_MAX:
+                raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"window of stream {stream_id} overflows")
+            self._mark_ready(stream_id, stream)
 
     # Frames and queues.
 
@@ -422,7 +467,7 @@ class Sender:
                 and not stream.is_response_complete
             ):
                 stream.is_choked = False
-                self._on_writable(stream_id)
+                self._handler.on_writable(stream_id)
 
     def _write_queued_frame(self, stream_id: int, stream: Stream) -> None:
         """Write one DATA frame from the queue, as large as windows and frame size allow."""
@@ -477,13 +522,13 @@ class Sender:
         """Remove a stream whose response has been written."""
         stream.is_response_complete = True
         del self._streams[stream_id]
-        if stream.state == State.OPEN:
+        if stream.state == StreamState.OPEN:
             self._abort_request(stream_id)
 
     def _abort_request(self, stream_id: int) -> None:
         """Reset a stream whose response finished before its request did (RFC 9113 section 8.1)."""
         self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.NO_ERROR))
-        self._resets.add(stream_id, State.RESET_BY_US)
+        self._history.add(stream_id, StreamState.RESET_BY_US)
 
     def _drop_queue(self, stream: Stream) -> None:
         """Discard the queued data of a closed stream."""

@@ -9,13 +9,14 @@ from etcdpy.net.http2.sender import Stream
 class StallCheck:
     """Tracks when the peer of one connection last read something."""
 
-    __slots__ = ("_dequeued_mark", "_direct_bytes", "_limits", "_read_at")
+    __slots__ = ("_dequeued_mark", "_direct_bytes", "_limits", "_read_at", "has_ended_connection")
 
     def __init__(self, limits: Limits, now: float) -> None:
         self._limits = limits
         self._read_at = now
         self._dequeued_mark = 0
         self._direct_bytes = 0
+        self.has_ended_connection = False
 
     def is_stalled(self, now: float, queued: int, dequeued: int, direct: int, unread_seconds: float) -> bool:
         """Return whether the peer has a large backlog and has read almost nothing for too long.

@@ -11,8 +11,11 @@ from typing import Final
 
 from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, WINDOW_UPDATE
 
+_SKIPPED_RANGES_MAX: Final = 64
+"""Maximum ranges of skipped stream IDs to track. Untracked skipped IDs get a less precise error code."""
 
-class State(IntEnum):
+
+class StreamState(IntEnum):
     """The state of a stream.
 
     The RFC's `closed` state is split into the last three values, because each treats late frames differently.
@@ -42,7 +45,7 @@ _STREAM_CLOSED: Final = Verdict.STREAM_ERROR_CLOSED
 _CONNECTION_CLOSED: Final = Verdict.CONNECTION_ERROR_CLOSED
 _PROTOCOL: Final = Verdict.CONNECTION_ERROR_PROTOCOL
 
-# Columns in the order of State: OPEN, HALF_CLOSED_REMOTE, IDLE, CLOSED, RESET_BY_PEER, RESET_BY_US.
+# Columns in the order of StreamState: OPEN, HALF_CLOSED_REMOTE, IDLE, CLOSED, RESET_BY_PEER, RESET_BY_US.
 _VERDICTS: Final[dict[int, tuple[Verdict, ...]]] = {
     DATA: (_ACCEPT, _STREAM_CLOSED, _PROTOCOL, _CONNECTION_CLOSED, _STREAM_CLOSED, _IGNORE),
     HEADERS: (_ACCEPT, _STREAM_CLOSED, _ACCEPT, _CONNECTION_CLOSED, _STREAM_CLOSED, _IGNORE),
@@ -51,13 +54,13 @@ _VERDICTS: Final[dict[int, tuple[Verdict, ...]]] = {
 }
 
 
-def verdict_on(frame_type: int, state: State) -> Verdict:
+def verdict_on(frame_type: int, state: StreamState) -> Verdict:
     """Return how to treat a frame of this type on a stream in `state`."""
     return _VERDICTS[frame_type][state]
 
 
-class ResetHistory:
-    """Records recently reset streams and which side reset them.
+class StreamHistory:
+    """Records recently reset streams and which side reset them, and the stream IDs that the peer skipped.
 
     The history lets the engine tolerate frames that were in flight during a reset. It keeps two generations
     of at most `GENERATION_SIZE` streams each; when the younger one is full, it replaces the older one.
@@ -66,17 +69,26 @@ class ResetHistory:
 
     GENERATION_SIZE = 2048
 
-    __slots__ = ("_older", "_younger")
+    __slots__ = ("_older", "_skipped", "_younger")
 
     def __init__(self) -> None:
-        self._younger: dict[int, State] = {}
-        self._older: dict[int, State] = {}
+        self._younger: dict[int, StreamState] = {}
+        self._older: dict[int, StreamState] = {}
+        self._skipped: list[range] = []
 
-    def add(self, stream_id: int, state: State) -> None:
+    def add(self, stream_id: int, state: StreamState) -> None:
         if len(self._younger) >= self.GENERATION_SIZE:
             self._older = self._younger
             self._younger = {}
         self._younger[stream_id] = state
 
-    def state_of(self, stream_id: int) -> State:
-        return self._younger.get(stream_id) or self._older.get(stream_id) or State.CLOSED
+    def state_of(self, stream_id: int) -> StreamState:
+        return self._younger.get(stream_id) or self._older.get(stream_id) or StreamState.CLOSED
+
+    def skip(self, stream_ids: range) -> None:
+        """Record skipped stream IDs, which can never be used later (section 5.1.1)."""
+        if len(self._skipped) < _SKIPPED_RANGES_MAX:
+            self._skipped.append(stream_ids)
+
+    def was_skipped(self, stream_id: int) -> bool:
+        return any(stream_id in skipped for skipped in self._skipped)

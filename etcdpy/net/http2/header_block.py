@@ -1,0 +1,27 @@
+"""Collects a header block that spans HEADERS and CONTINUATION frames (RFC 9113 section 4.3)."""
+
+from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
+from etcdpy.net.http2.limits import Limits
+
+
+class HeaderBlock:
+    """An incomplete header block. Its size, its number of frames and its duration are limited."""
+
+    def __init__(self, limits: Limits, stream_id: int, ended: int, first: bytes, now: float) -> None:
+        self._limits = limits
+        self.stream_id = stream_id
+        self.ended = ended
+        """The END_STREAM flag of the HEADERS frame."""
+        self.fragments = [first]
+        self._size = len(first)
+        self.deadline = now + limits.header_block_seconds
+
+    def add(self, fragment: bytes) -> None:
+        """Append the payload of a CONTINUATION frame. Raises ConnectionFault."""
+        self.fragments.append(fragment)
+        self._size += len(fragment)
+        if (
+            self._size > self._limits.header_block_bytes_max
+            or len(self.fragments) > self._limits.continuation_frames_max + 1
+        ):
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")
