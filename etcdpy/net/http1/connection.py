@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 
-from etcdpy.net.http1.flow_control import FlowControl
+from etcdpy.net.http1.flow_control import FlowControl, WriteProgress
 from etcdpy.net.http1.http1_request import PHRASES, Http1Request
 from etcdpy.net.http1.messages import BodyError, BodyTooSlow
-from etcdpy.net.http1.request_heads import HeadRewriter, possible_end_of_chunks
+from etcdpy.net.http1.request_heads import BadHead, HeadRewriter, RequestHead, possible_end_of_chunks
 
 if TYPE_CHECKING:
     import asyncio
@@ -20,7 +19,6 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Body
     from etcdpy.net.http1.server import HttpServer
 
-_HOST: Final = re.compile(rb"[!$%&'()*+,\-.:;=\[\]_~0-9A-Za-z]*")
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
@@ -39,15 +37,10 @@ class ServerConnection(FlowControl):
         self.transport: asyncio.Transport
         self._parser: HttpRequestParser | None = None  # set only while connected (reference cycle)
         # State of the parser.
-        self._heads = HeadRewriter()
-        self._body_bytes_left = 0  # not positive for a chunked body
-        self._target = b""
-        self._fields: list[tuple[bytes, bytes]] = []
-        self._head_bytes = 0
-        self._is_in_head = False
+        self._rewriter = HeadRewriter()
+        self._head = RequestHead(is_arriving=False)
         self._is_resuming = False
         self._receiving: Http1Request | None = None
-        self._discarded_bytes = 0
         # Unparsed data and pending requests. `_error_response` is sent after the pending requests.
         self._unparsed = b""
         self._requests: deque[Http1Request] = deque()
@@ -64,8 +57,7 @@ class ServerConnection(FlowControl):
         self._idle_since = self._received_at = self._loop.time()
         self._head_since: float | None = None
         self._closed_at: float | None = None
-        self._written_bytes = self._sent_bytes = 0
-        self._progress_at = self._idle_since
+        self._progress = WriteProgress(self._idle_since)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the event loop for a new connection."""
@@ -132,9 +124,9 @@ class ServerConnection(FlowControl):
                 return len(piece)
             request, start = self._receiving, position
             if request is None:
-                part, position = self._heads.take(piece, start)
+                part, position = self._rewriter.take(piece, start)
             else:
-                left = self._body_bytes_left
+                left = request.body_bytes_left
                 position = start + left if left > 0 else possible_end_of_chunks(piece, start)
                 part = piece[start:position]
             self._parse_part(part)
@@ -151,9 +143,9 @@ class ServerConnection(FlowControl):
         except HttpParserError as error:
             is_unknown_coding = "invalid `Transfer-Encoding`" in str(error)
             self._reject(501 if is_unknown_coding else 400)
-        if self._is_in_head:
-            self._head_bytes += len(part)
-            if self._head_bytes > self.limits.head_bytes_max:
+        if self._head.is_arriving:
+            self._head.size += len(part)
+            if self._head.size > self.limits.head_bytes_max:
                 self._reject(431)
 
     def _continue_after_upgrade(self) -> None:
@@ -190,71 +182,54 @@ class ServerConnection(FlowControl):
 
     def on_message_begin(self) -> None:
         """Start a request."""
-        self._target, self._fields, self._is_in_head, self._head_bytes = b"", [], True, 0
+        self._head = RequestHead(is_arriving=True)
 
     def on_url(self, piece: bytes) -> None:
         """Add a piece of the request target."""
-        self._target += piece
+        self._head.target += piece
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Add a header field."""
-        self._fields.append((name, value))
+        self._head.fields.append((name, value))
 
     def on_headers_complete(self) -> None:
         """Validate the request line and headers, and queue the request."""
-        self._is_in_head = False
+        self._head.is_arriving = False
         if self._is_resuming or self._error_response:
             return
         parser = self._parser
         assert parser is not None, "a head after the end"
-        headers: dict[str, str] = {}
-        hosts = 0
-        for raw_name, value in self._fields:
-            name = raw_name.decode("latin-1").lower()
-            if name == "host":
-                hosts += 1
-                if _HOST.fullmatch(value.strip()) is None:
-                    self._reject(400, "malformed Host header")
-                    return
-            elif name == "transfer-encoding" and (name in headers or value.strip().lower() != b"chunked"):
-                self._reject(501)  # the parser would accept other codings before `chunked`, and ignore them
-                return
-            headers.setdefault(name, value.strip().decode("latin-1"))
         version = parser.get_http_version()
-        if version not in ("1.0", "1.1"):
-            self._reject(505, "unsupported protocol version")
-        elif hosts > 1:
-            self._reject(400)
-        elif not hosts and version == "1.1":
-            self._reject(400, "missing required Host header")
-        else:
-            target = self._target.decode("latin-1")
-            method = parser.get_method().decode()
-            # Close after a request whose boundary a proxy may have parsed differently. HTTP/1.0 has no
-            # chunked encoding (RFC 9112, section 6.1).
-            is_ambiguous = self._heads.has_mixed_line_ends or (
-                version == "1.0" and "transfer-encoding" in headers
-            )
-            keep_alive = parser.should_keep_alive() and not is_ambiguous
-            request = Http1Request(self, method, target, headers, keep_alive=keep_alive)
-            self._body_bytes_left = request.body.length or 0
-            request.is_http10 = version == "1.0"
-            if parser.should_upgrade() and headers.get("upgrade", "").lower() == "websocket":
-                request.is_upgrade, request.keep_alive = True, False
-            self._receiving = request
-            self._requests.append(request)
+        try:
+            headers = self._head.headers(version)
+        except BadHead as error:
+            self._reject(*error.args)
+            return
+        method, target = parser.get_method().decode(), self._head.target.decode("latin-1")
+        # Close after a request whose boundary a proxy may have parsed differently. HTTP/1.0 has no chunked
+        # encoding (RFC 9112, section 6.1).
+        is_ambiguous = self._rewriter.has_mixed_line_ends or (
+            version == "1.0" and "transfer-encoding" in headers
+        )
+        keep_alive = parser.should_keep_alive() and not is_ambiguous
+        request = Http1Request(self, method, target, headers, keep_alive=keep_alive)
+        request.is_http10 = version == "1.0"
+        if parser.should_upgrade() and headers.get("upgrade", "").lower() == "websocket":
+            request.is_upgrade, request.keep_alive = True, False
+        self._receiving = request
+        self._requests.append(request)
 
     def on_body(self, data: bytes) -> None:
         """Add a piece of the body."""
-        self._body_bytes_left -= len(data)
         request = self._receiving
         if request is None:
             return
+        request.body_bytes_left -= len(data)
         if not request.has_response:
             request.body.feed(data)
             return
-        self._discarded_bytes += len(data)
-        if self._discarded_bytes > self.limits.discarded_bytes_max:
+        request.discarded_bytes += len(data)
+        if request.discarded_bytes > self.limits.discarded_bytes_max:
             self._close()
 
     def on_message_complete(self) -> None:
@@ -298,10 +273,10 @@ class ServerConnection(FlowControl):
             self._close()
             return
         request.has_response = True
-        if self._is_in_head or self._receiving is not None:
+        if self._head.is_arriving or self._receiving is not None:
             self._head_since = self._idle_since
         if self._receiving is request:
-            self._discarded_bytes = request.body.buffered_bytes
+            request.discarded_bytes = request.body.buffered_bytes
         if self._unparsed and not self._requests:
             self._parse()
         elif self._requests or self._error_response:
@@ -329,7 +304,7 @@ class ServerConnection(FlowControl):
     def write(self, data: bytes) -> None:
         """Send bytes."""
         if not self.transport.is_closing():
-            self._written_bytes += len(data)
+            self._progress.written_bytes += len(data)
             self.transport.write(data)
 
     async def drain(self) -> None:
@@ -428,11 +403,7 @@ class ServerConnection(FlowControl):
 
     def is_stuck(self, now: float, seconds: float) -> bool:
         """Return whether unsent bytes are buffered and none could be sent for `seconds`."""
-        unsent = self.unsent_bytes
-        sent = self._written_bytes - unsent
-        if not unsent or sent != self._sent_bytes:
-            self._sent_bytes, self._progress_at = sent, now
-        return now >= self._progress_at + seconds
+        return now >= self._progress.stalled_since(self.unsent_bytes, now) + seconds
 
     def tick(self, now: float) -> None:
         """Enforce the timeouts. Called about once a second.

@@ -1,4 +1,4 @@
-"""Base class for protocols that wait while the transport's write buffer is full."""
+"""Flow control for writes: waits while a transport's buffer is full, and detects one that never drains."""
 
 from __future__ import annotations
 
@@ -24,3 +24,18 @@ class FlowControl(asyncio.Protocol):
         """Wait while the transport's buffer is full."""
         if self._drained is not None:
             await asyncio.shield(self._drained)
+
+
+class WriteProgress:
+    """Tracks when a transport last sent something. The writer adds to `written_bytes`."""
+
+    def __init__(self, now: float) -> None:
+        self.written_bytes = self._sent_bytes = 0
+        self._progress_at = now
+
+    def stalled_since(self, unsent_bytes: int, now: float) -> float:
+        """Return the time of the last progress, which is `now` if the transport's buffer is empty."""
+        sent = self.written_bytes - unsent_bytes
+        if not unsent_bytes or sent != self._sent_bytes:
+            self._sent_bytes, self._progress_at = sent, now
+        return self._progress_at

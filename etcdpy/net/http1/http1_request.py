@@ -22,7 +22,16 @@ _WITHOUT_BODY: Final = frozenset((101, 204, 304))
 class Http1Request(Request):
     """A request received on an HTTP/1.1 connection."""
 
-    __slots__ = ("_connection", "has_response", "is_http10", "is_upgrade", "keep_alive", "must_continue")
+    __slots__ = (
+        "_connection",
+        "body_bytes_left",
+        "discarded_bytes",
+        "has_response",
+        "is_http10",
+        "is_upgrade",
+        "keep_alive",
+        "must_continue",
+    )
 
     def __init__(
         self,
@@ -37,6 +46,10 @@ class Http1Request(Request):
         body = Body(None if length is None else int(length), connection.receive_body)
         super().__init__(method, target, headers, body, connection.transport)
         self._connection = connection
+        self.body_bytes_left = body.length or 0
+        """Bytes of the body that have not been parsed. Not positive for a chunked body."""
+        self.discarded_bytes = 0
+        """Bytes of the body that the handler did not read before it responded."""
         self.is_http10 = False
         self.keep_alive = keep_alive
         """Whether the connection stays open after the response."""

@@ -1,7 +1,8 @@
-"""Normalizes request heads that Go accepts but our parser rejects: bare LF, or raw UTF-8 in the target.
+"""Request heads (request line and headers): normalizes them for the parser, then collects and validates them.
 
-The parser's lenient mode would also accept a bare LF in a chunked body, which allows request smuggling
-(CVE-2025-22871). Instead, the input is split wherever a request may end, and only the heads are rewritten.
+Go accepts heads that our parser rejects: with bare LF, or with raw UTF-8 in the target. The parser's lenient
+mode would also accept a bare LF in a chunked body, which allows request smuggling (CVE-2025-22871). Instead,
+the input is split wherever a request may end, and only the heads are rewritten.
 """
 
 from __future__ import annotations
@@ -16,10 +17,48 @@ _HEAD_END: Final = re.compile(rb"\n\r?\n")
 _CHUNKS_END: Final = re.compile(rb"\A(?:\n?\r)?\n|\r\n\r\n")
 _BARE_LF: Final = re.compile(rb"(?<!\r)\n")
 _ASCII: Final = bytes(range(0x80))
+_HOST: Final = re.compile(rb"[!$%&'()*+,\-.:;=\[\]_~0-9A-Za-z]*")
+
+
+class BadHead(Exception):
+    """A request head is invalid. The arguments are the HTTP status and, optionally, an explanation."""
+
+
+class RequestHead:
+    """The parts of one request head that the parser has reported so far."""
+
+    __slots__ = ("fields", "is_arriving", "size", "target")
+
+    def __init__(self, *, is_arriving: bool) -> None:
+        self.is_arriving = is_arriving
+        self.size = 0
+        self.target = b""
+        self.fields: list[tuple[bytes, bytes]] = []
+
+    def headers(self, version: str) -> dict[str, str]:
+        """Validate the complete head, and return its headers by lower-case name. Raises BadHead."""
+        headers: dict[str, str] = {}
+        hosts = 0
+        for raw_name, value in self.fields:
+            name = raw_name.decode("latin-1").lower()
+            if name == "host":
+                hosts += 1
+                if _HOST.fullmatch(value.strip()) is None:
+                    raise BadHead(400, "malformed Host header")
+            elif name == "transfer-encoding" and (name in headers or value.strip().lower() != b"chunked"):
+                raise BadHead(501)  # the parser would accept other codings before `chunked`, and ignore them
+            headers.setdefault(name, value.strip().decode("latin-1"))
+        if version not in ("1.0", "1.1"):
+            raise BadHead(505, "unsupported protocol version")
+        if hosts > 1:
+            raise BadHead(400)
+        if not hosts and version == "1.1":
+            raise BadHead(400, "missing required Host header")
+        return headers
 
 
 class HeadRewriter:
-    """Normalizes the request heads (request line and headers) of one connection.
+    """Normalizes the request heads of one connection.
 
     Attributes:
         has_mixed_line_ends: a head contained both CRLF and bare LF. A reverse proxy may have treated the LF
