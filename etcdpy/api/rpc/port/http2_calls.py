@@ -57,11 +57,11 @@ TOO_MANY_REQUEST_BYTES: Final = RpcError(
 
 _REFUSALS: Final = (TOO_MANY_REQUEST_BYTES.message, to_rpc_error(TooManyRequests()).message)
 
-# States for the end of the request stream. The end can arrive while the call is paused, and is delivered
-# once.
+# States of the request. Its end can arrive while the call is paused, and is delivered once. A request that is
+# not a stream counts as delivered as soon as the handler has its single message.
 _NOT_ENDED: Final = 0
 _ENDED: Final = 1
-_END_DELIVERED: Final = 2
+_DELIVERED: Final = 2
 
 # States for receiving a message that is larger than its stream's window.
 _NO_LARGE_MESSAGE: Final = 0
@@ -323,9 +323,8 @@ class Http2Call(Call):
         "_connection",
         "_is_working",
         "_receiving",
-        "_request_end",
+        "_request_state",
         "_sent_headers",
-        "_started",
         "_unsent_bytes",
         "is_paused",
         "reader",
@@ -366,13 +365,11 @@ class Http2Call(Call):
         self._batch: list[bytes] | None = None
         self._batch_bytes = 0
         self._closed = False
-        self._request_end = _END_DELIVERED if is_whole else _NOT_ENDED
+        self._request_state = _DELIVERED if is_whole else _NOT_ENDED
         self._is_working = False
         """Whether a scheduler step is pending to deliver the next messages."""
         self._receiving = _NO_LARGE_MESSAGE
         self._sent_headers = False
-        self._started = is_whole
-        """Whether the single request message has been passed to the handler."""
         self._unsent_bytes = 0
         """Bytes remaining in a long reply whose length prefix has already been sent."""
 
@@ -380,7 +377,7 @@ class Http2Call(Call):
 
     def feed(self, data: bytes) -> None:
         """Add data of the request body, and deliver the next message if it is complete."""
-        if self._started or not data:
+        if self._request_state == _DELIVERED or not data:
             return  # like grpc-go, ignore extra messages in a unary request
         reader = self.reader
         if reader is None:
@@ -475,9 +472,9 @@ class Http2Call(Call):
         method = self.route.method
         assert method is not None, self.path
         if method.kind is not Kind.BIDI_STREAM:
-            if self._started:
+            if self._request_state == _DELIVERED:
                 return
-            self._started = True
+            self._request_state = _DELIVERED
             self.reader = None
             self._set_request_bytes(len(message))
             if not self._closed:
@@ -490,23 +487,22 @@ class Http2Call(Call):
 
     def half_close(self) -> None:
         """Handle the end of the request stream, after any buffered messages have been delivered."""
-        if self._request_end or self._closed:
+        if self._request_state or self._closed:
             return
-        self._request_end = _ENDED
+        self._request_state = _ENDED
         if not self.is_paused and not self._is_working:
             self._deliver_end()
 
     def _deliver_end(self) -> None:
         self._count_end_of_messages()
-        self._request_end = _END_DELIVERED
+        self._request_state = _DELIVERED
         method = self.route.method
         assert method is not None, self.path
         if self.reader is not None:
             code = Code.INTERNAL if method.kind is Kind.BIDI_STREAM else Code.UNKNOWN
             self.abort(RpcError(code, "unexpected EOF"))
         elif method.kind is not Kind.BIDI_STREAM:
-            if not self._started:
-                self.abort(RpcError(Code.INTERNAL, "grpc: the request message is missing"))
+            self.abort(RpcError(Code.INTERNAL, "grpc: the request message is missing"))
         elif self.on_half_close is not None:
             self.on_half_close()
 
@@ -551,7 +547,7 @@ class Http2Call(Call):
         if self._receiving != _AWAITS_MEMORY:
             self._connection.engine.resume_reading(self.stream_id)
         self._connection.schedule_flush()
-        if self._request_end == _ENDED:
+        if self._request_state == _ENDED:
             self._deliver_end()
 
     # Sending the response.
@@ -710,7 +706,7 @@ class Http2Call(Call):
     def _count_end_of_messages(self) -> None:
         """Count the end of a request stream as one more message, as go-grpc-prometheus does."""
         method = self.route.method
-        if method is not None and method.kind is Kind.BIDI_STREAM and self._request_end != _END_DELIVERED:
+        if method is not None and method.kind is Kind.BIDI_STREAM and self._request_state != _DELIVERED:
             self.counts.received += 1
 
     def _count_failure(self, code: Code | None) -> None:
