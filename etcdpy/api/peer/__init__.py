@@ -20,7 +20,14 @@ Invariants:
 - Every incoming message is validated, and a snapshot's database is fsynced, before Raft sees it.
 - Statuses and error texts match etcd's exactly, because etcd members compare them.
 
-Read `port` first, which wires the parts together. `transport` and `remote_member` send messages and read
-streams, `listener` serves incoming requests, and `codec` has the stream formats. `calls` and
-`forwarded_calls` send the other requests, and `initial_cluster` finds the cluster at a member's first start.
+Files:
+
+    port                      wires the parts together (read this first)
+    transport, remote_member  send Raft messages and read streams; `codec` has the stream formats
+    listener, headers         serve incoming requests; check their version and ids
+    local_member              what the port needs from the member, and the transfer of snapshots
+    calls                     requests for versions, hashes and free space
+    leader_requests           requests to the leader, which `forwarded_calls` queues, batches and retries
+    initial_cluster           finds the cluster at the first start, also by `discovery` or `srv_discovery`
+    tls, probing, metrics     peer certificates; round-trip times; `etcd_network_*`
 """

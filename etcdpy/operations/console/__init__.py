@@ -1,6 +1,10 @@
 """The web console: a browser UI that shows the keys, their history and the cluster.
 
-The pages are in `static`. They call the JSON gateway with the permissions of the signed-in user. The modules
-in this package serve those files and add what the gateway lacks: the versions of a key, the member's recent
-activity, a breakdown of database usage, and RPCs to other members.
+The pages call the JSON gateway with the permissions of the signed-in user. The modules add what it lacks.
+
+    static/, pages   the HTML, JavaScript and CSS; how they are served
+    console          routes and access checks, and the versions of a key (read this first)
+    activity, usage  samples for the charts; the breakdown of database usage
+    findings         doctor's report, for which `local_source` reads this member
+    member_calls     RPCs to other members
 """

@@ -1,5 +1,9 @@
 """Diagnoses a cluster of etcdpy or etcd members, for `etcdpyctl doctor` and the console.
 
-`gathering` collects `observations`, and `rules` turns them into a `report` without any I/O. `connection`
-explains why an endpoint is unreachable.
+gathering, visits    the order of the examination (read this first); the requests to one member
+sources, sockets     how a member is queried: by gRPC; by HTTP and TLS handshakes
+observations         the collected facts; `metrics` parses those from /metrics
+rules/               pure functions that turn observations into findings, one file per topic
+report, pages        the findings and their JSON; the manual page of each finding
+connection, causes   why an endpoint is unreachable; the explanation and remedy of each cause
 """

@@ -1,6 +1,9 @@
 """Raw socket connections to an endpoint, to fetch HTTP pages and certificates and to diagnose gRPC failures.
 
 No password or token is sent on them. All functions block, and all have timeouts.
+
+`net.http1.client` is not used, because doctor runs without an event loop, and must perform the lookup, the
+connection, the handshake and the verification separately to report which of them fails.
 """
 
 from __future__ import annotations

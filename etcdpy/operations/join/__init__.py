@@ -1,8 +1,14 @@
 """`--join`: a member without data bootstraps a cluster, adds itself to one, or replaces its former self.
 
-`survey` collects what the other members report, `decision` chooses the next step, and `joiner` executes it.
-`cluster_api` sends requests to client ports, `waiting_port` serves the peer port until the member starts, and
-`addresses` validates URLs. All state is kept in the cluster, so the process can be killed at any time.
+All state is kept in the cluster, so the process can be killed at any time. `decision` has the table of states
+and transitions; read it first.
 
-`force_check` reuses the peer port and the founding reports to refuse a leftover `--force-new-cluster`.
+    decision      chooses the next step, as a pure function
+    survey        collects what the other members report
+    joiner        executes the steps, and later requests the promotion
+    cluster_api   sends requests to client ports, through `etcdpy.client`
+    waiting_port  serves the peer port until the member starts
+    addresses     detects URLs that other members cannot use
+    founding      the cluster that `--initial-cluster` describes
+    force_check   refuses a leftover `--force-new-cluster`
 """

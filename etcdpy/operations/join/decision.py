@@ -1,5 +1,17 @@
 """Chooses the next step for a member without data, as a pure function of the survey results.
 
+The state of a join is this member's entry in the cluster's member list, found by its peer URLs:
+
+    state       entry                step     next state  evidence required
+    no cluster  no list is reported  Found    voter       all other founders report that they have no history
+    absent      none                 Add      unstarted   a free learner slot, the size of the database
+    lost        has client URLs      Remove   absent      as for Add; all other voters are healthy and dial us
+    unstarted   has no client URLs   Adopt    learner     the healthy voters dial us
+    unstarted   ... and is a voter   Adopt    voter       all other voters are healthy and dial us
+    learner     a running learner    promote  voter       the leader accepts the request (`joiner.promote`)
+
+Without its evidence, the step is Wait. If the settings conflict with the cluster, it is Refuse.
+
 A missing response never justifies a step: the silent member may be running, and may hold the only copy of the
 data. Three steps can do harm, and each requires evidence:
 

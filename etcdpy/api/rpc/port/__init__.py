@@ -1,1 +1,13 @@
-"""The client port: listeners, TLS, protocol detection, connections and their limits."""
+"""The client port: listeners, TLS, protocol detection, connections and their limits.
+
+member_port         which services and HTTP routes a member serves (read this first)
+listeners           binds the listen URLs, and derives the limits from the flags
+port                the registry of connections; limits on their number and memory
+connection          one connection: HTTP/2 or HTTP/1.1, reads and flushes
+http2_calls         gRPC over HTTP/2: calls, messages and trailers
+http2_requests      other HTTP requests over HTTP/2
+tls, tls_transport  the TLS context and the client's common name; handshakes and records
+scheme_detection    http:// and https:// on one address
+timer_wheel         the deadlines of RPCs
+overload_report     log lines and metrics about throttled and disconnected clients
+"""
