@@ -8,13 +8,15 @@ The registry has these keys:
 A member registers itself and waits until enough members have registered. The first `size` members to register
 form the cluster. Requests to an unavailable registry are retried indefinitely, but invalid content is an
 error. grpcio is imported only when discovery is used.
+
+`Registry` uses grpcio directly, because `etcdpy.api` may not import `etcdpy.client`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.net.tls.tunnel import Tunnel
     from etcdpy.state.cluster.urls import Url
+
+Reply = TypeVar("Reply", bound="Message")
 
 REGISTRY = "/_etcd/registry"
 RETRY_S_MAX = 64.0
@@ -146,10 +150,9 @@ class Registry:
 
     async def _range(self, request: pb.RangeRequest) -> list[Any]:
         answer = await self._call_until_available("/etcdserverpb.KV/Range", request, pb.RangeResponse)
-        assert isinstance(answer, pb.RangeResponse)
         return list(answer.kvs)
 
-    async def _call_until_available(self, path: str, request: Message, response: type[Message]) -> Message:
+    async def _call_until_available(self, path: str, request: Message, response: type[Reply]) -> Reply:
         pause_s = 1.0
         while True:
             try:
@@ -165,10 +168,9 @@ class Registry:
         name, _, password = self._config.discovery_user.partition(":")
         request = pb.AuthenticateRequest(name=name, password=self._config.discovery_password or password)
         answer = await self._call("/etcdserverpb.Auth/Authenticate", request, pb.AuthenticateResponse)
-        assert isinstance(answer, pb.AuthenticateResponse)
         self._metadata = [("token", answer.token)]
 
-    async def _call(self, path: str, request: Message, response: type[Message]) -> Message:
+    async def _call(self, path: str, request: Message, response: type[Reply]) -> Reply:
         import grpc
 
         temporary = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
@@ -180,7 +182,7 @@ class Registry:
                 response_deserializer=response.FromString,
             )
             try:
-                answer: Message = await call(
+                answer: Reply = await call(
                     request, timeout=self._config.discovery_request_timeout_s, metadata=self._metadata
                 )
             except grpc.aio.AioRpcError as error:

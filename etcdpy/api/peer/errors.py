@@ -1,15 +1,11 @@
 """Exceptions of the peer port."""
 
 
-class PeerError(Exception):
-    """Base class of the exceptions in this package."""
-
-
-class MalformedStream(PeerError):
+class MalformedStream(Exception):
     """A peer sent bytes that cannot be decoded. The stream has to be closed."""
 
 
-class Refused(PeerError):
+class Refused(Exception):
     """A request that is refused; `status` and `text` are the HTTP status and body of the response."""
 
     def __init__(self, status: int, text: str) -> None:

@@ -22,6 +22,7 @@ from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.srv_records import DnsResolver
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.state.cluster.bootstrap import (
@@ -207,9 +208,4 @@ def resolve_url(text: str) -> str:
                 raise
             time.sleep(RESOLVE_RETRY_S)
         else:
-            host = found[0][4][0]
-            return (
-                f"{url.scheme}://[{host}]:{url.port}"
-                if ":" in str(host)
-                else f"{url.scheme}://{host}:{url.port}"
-            )
+            return f"{url.scheme}://{join_host_port(str(found[0][4][0]), url.port)}"

@@ -109,33 +109,24 @@ class TransportMetrics:
         yield from (active, disconnected)
 
     def _traffic_families(self) -> Iterator[Family]:
-        name = "etcd_network_peer_"
-        received = Family(
-            name + "received_bytes_total", "counter", "The total number of bytes received from peers."
-        )
-        sent = Family(name + "sent_bytes_total", "counter", "The total number of bytes sent to peers.")
-        not_received = Family(
-            name + "received_failures_total", "counter", "The total number of receive failures from peers."
-        )
-        not_sent = Family(
-            name + "sent_failures_total", "counter", "The total number of send failures from peers."
-        )
-        round_trips = Family(
-            name + "round_trip_time_seconds", "histogram", "Round-Trip-Time histogram between peers"
-        )
-        for member_id, peer in sorted(self._by_id.items()):
-            source, target = labels(From=f"{member_id:x}"), labels(To=f"{member_id:x}")
-            if peer.received_bytes:
-                received.add(peer.received_bytes, source)
-            if peer.sent_bytes:
-                sent.add(peer.sent_bytes, target)
-            if peer.received_failures:
-                not_received.add(peer.received_failures, source)
-            if peer.sent_failures:
-                not_sent.add(peer.sent_failures, target)
+        peers = sorted(self._by_id.items())
+        for counter, label, text in (
+            ("received_bytes", "From", "The total number of bytes received from peers."),
+            ("sent_bytes", "To", "The total number of bytes sent to peers."),
+            ("received_failures", "From", "The total number of receive failures from peers."),
+            ("sent_failures", "To", "The total number of send failures from peers."),
+        ):
+            family = Family(f"etcd_network_peer_{counter}_total", "counter", text)
+            for member_id, peer in peers:
+                if count := getattr(peer, counter):
+                    family.add(count, labels(**{label: f"{member_id:x}"}))
+            yield family
+        text = "Round-Trip-Time histogram between peers"
+        round_trips = Family("etcd_network_peer_round_trip_time_seconds", "histogram", text)
+        for member_id, peer in peers:
             if peer.round_trips_s.count:
-                round_trips.add_histogram(peer.round_trips_s, target)
-        yield from (received, sent, not_received, not_sent, round_trips)
+                round_trips.add_histogram(peer.round_trips_s, labels(To=f"{member_id:x}"))
+        yield round_trips
 
     def _snapshot_families(self) -> Iterator[Family]:
         for direction, label in (("send", "To"), ("receive", "From")):

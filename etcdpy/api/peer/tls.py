@@ -11,6 +11,7 @@ import ipaddress
 import time
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http1.name_lookups import find_addresses, find_names
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import Connection, ReloadingContext, remote_address
@@ -197,9 +198,7 @@ class PeerTls:
 
 def _address_of(transport: asyncio.BaseTransport) -> str:
     host = _ip_of(transport)
-    if not host:
-        return "unix socket"
-    return f"{f'[{host}]' if ':' in host else host}:{transport.get_extra_info('peername')[1]}"
+    return join_host_port(host, transport.get_extra_info("peername")[1]) if host else "unix socket"
 
 
 def _ip_of(transport: asyncio.BaseTransport) -> str:

@@ -368,9 +368,6 @@ class _ClientConnection(FlowControl):
         if self in self._opened:  # asyncio's transports cannot be aborted after they have been closed
             self.transport.abort()
 
-    def eof_received(self) -> bool:
-        return False
-
     def connection_lost(self, error: Exception | None) -> None:
         self._opened.discard(self)
         self.resume_writing()

@@ -63,6 +63,11 @@ async def bind(
     return server
 
 
+def join_host_port(host: str, port: int) -> str:
+    """Return `host:port`, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 def is_wildcard(host: str) -> bool:
     """Return whether a host is `0.0.0.0` or any form of `::`."""
     return is_ip(host) and ipaddress.ip_address(host).is_unspecified

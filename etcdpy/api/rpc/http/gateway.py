@@ -154,7 +154,7 @@ class Gateway:
             if route.response_type is rpc_pb2.RangeResponse:
                 call.range_json = RangeJson()
             if not call.closed:
-                self._start_call(route, call, data)
+                self.start_call(route, call, data)
             if route.method.kind is Kind.UNARY:
                 return await self._respond_unary(request, route, call)
             call.copies = WHOLE_MESSAGE_COPIES
@@ -181,7 +181,8 @@ class Gateway:
         call.received(len(data))
         return data
 
-    def _start_call(self, route: Route, call: GatewayCall, data: bytes) -> None:
+    def start_call(self, route: Route, call: GatewayCall, data: bytes) -> None:
+        """Invoke the service."""
         version = call.metadata.get("client-api-version")
         call.counts = self._router.metrics.counts(route.method, version)
         if self._router.clock is not None:
@@ -196,7 +197,7 @@ class Gateway:
         call = self._new_call(request, route, metadata)
         call.copies = WHOLE_MESSAGE_COPIES
         try:
-            return await WebSocketCall(self, route, call).run(request, partial(self._start_call, route))
+            return await WebSocketCall(self, route, call).run(request)
         finally:
             call.release()
 
@@ -315,7 +316,7 @@ class Gateway:
         A malformed first message fails the RPC. A later malformed message is treated as the end of the
         stream.
         """
-        splitter = JsonSplitter(JSON_PER_BYTE * self._receive_bytes_max)
+        splitter = JsonSplitter(self.message_bytes_max)
         has_received = False
         try:
             while not call.closed:

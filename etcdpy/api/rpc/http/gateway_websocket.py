@@ -9,17 +9,16 @@ etcd waits until the client closes the connection.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.router import Kind
-from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.gateway_json import JsonSplitter, MalformedJson
 from etcdpy.net.http1.messages import Response
 
 if TYPE_CHECKING:
-    from etcdpy.api.rpc.http.gateway import Route
+    from etcdpy.api.rpc.http.gateway import Gateway, Route
+    from etcdpy.api.rpc.http.gateway_call import GatewayCall
     from etcdpy.net.http1.http1_request import Http1Request
     from etcdpy.net.http1.messages import Request
     from etcdpy.net.http1.websocket import WebSocket
@@ -29,21 +28,6 @@ COOKIE = "token"
 PING_S = 30.0
 # How long to wait for the client's close frame.
 CLOSE_S = 2.0
-
-
-class Codec(Protocol):
-    """Conversion between JSON and protobuf, implemented by the gateway."""
-
-    message_bytes_max: int
-
-    def decode_request(self, route: Route, text: bytes) -> bytes:
-        """Convert a request from JSON to protobuf bytes. Raises RpcError."""
-
-    async def encode_response(self, route: Route, call: GatewayCall, message: bytes) -> list[str]:
-        """Convert a response from protobuf bytes to slices of JSON."""
-
-    def encode_error(self, status: RpcError) -> str:
-        """Return an error as JSON."""
 
 
 def browser_token(request: Request) -> str | None:
@@ -58,35 +42,32 @@ def browser_token(request: Request) -> str | None:
     return None
 
 
-StartCall = Callable[[GatewayCall, bytes], None]
-
-
 class WebSocketCall:
     """Runs one RPC over a WebSocket connection."""
 
-    def __init__(self, codec: Codec, route: Route, call: GatewayCall) -> None:
-        self._codec = codec
+    def __init__(self, gateway: Gateway, route: Route, call: GatewayCall) -> None:
+        self._gateway = gateway
         self._route = route
         self._call = call
         self._first_message: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self._has_sent = False
 
-    async def run(self, request: Http1Request, start_call: StartCall) -> Response | None:
-        """Run the RPC until it ends or the client disconnects. `start_call` invokes the service."""
+    async def run(self, request: Http1Request) -> Response | None:
+        """Run the RPC until it ends or the client disconnects."""
         from etcdpy.net.http1.websocket import WebSocket  # imported here because it is rarely needed
 
-        socket = WebSocket(request, self._codec.message_bytes_max, PING_S, CLOSE_S)
+        socket = WebSocket(request, self._gateway.message_bytes_max, PING_S, CLOSE_S)
         if not socket.accept((BEARER,)):
             return Response(400, "Bad Request\n")
         reader = asyncio.create_task(self._read(socket))
         try:
             if self._route.method.kind is Kind.BIDI_STREAM:
-                start_call(self._call, b"")
+                self._gateway.start_call(self._route, self._call, b"")
             else:
                 waits: list[asyncio.Future[Any]] = [reader, self._first_message]
                 await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
                 if self._first_message.done():
-                    start_call(self._call, self._first_message.result())
+                    self._gateway.start_call(self._route, self._call, self._first_message.result())
             await self._write(socket)
             await socket.close()
         finally:
@@ -96,11 +77,11 @@ class WebSocketCall:
         return None
 
     async def _read(self, socket: WebSocket) -> None:
-        splitter = JsonSplitter(self._codec.message_bytes_max)
+        splitter = JsonSplitter(self._gateway.message_bytes_max)
         try:
             async for piece in socket.messages():
                 for text in splitter.feed(piece):
-                    await self._pass_message(self._codec.decode_request(self._route, text))
+                    await self._pass_message(self._gateway.decode_request(self._route, text))
         except MalformedJson as error:
             self._call.abort(RpcError(Code.INVALID_ARGUMENT, str(error)))
         except RpcError as error:
@@ -122,7 +103,7 @@ class WebSocketCall:
             while True:
                 messages = call.take_messages()
                 for message in messages:
-                    slices = await self._codec.encode_response(self._route, call, message)
+                    slices = await self._gateway.encode_response(self._route, call, message)
                     if not is_unary:
                         slices[0] = '{"result":' + slices[0]
                         slices[-1] += "}"
@@ -135,7 +116,7 @@ class WebSocketCall:
                 else:
                     await call.wait_for_output()
             if call.status.code not in (Code.OK, Code.CANCELED):
-                text = self._codec.encode_error(call.status)
+                text = self._gateway.encode_error(call.status)
                 await socket.send(f'{{"error":{text}}}' if self._has_sent else text)
         except ConnectionError:
             call.cancel()  # the client has disconnected

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import resource
 import sys
 import threading
 import time
 import tracemalloc
 from collections import Counter
+from contextlib import contextmanager
 from io import StringIO
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from types import FrameType
 
 SAMPLE_INTERVAL_S = 0.01
@@ -110,27 +113,21 @@ def memory_statistics() -> dict[str, object]:
     """Return memory statistics that are cheap to read, using Go's field names."""
     collected = [generation["collected"] for generation in gc.get_stats()]
     return {
-        "Sys": _peak_bytes(),
+        "Sys": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024),
         "NumGC": sum(generation["collections"] for generation in gc.get_stats()),
         "Frees": sum(collected),
         "HeapObjects": sys.getallocatedblocks(),
     }
 
 
-def _peak_bytes() -> int:
-    import resource
-
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
-
-
-class _exclusive:  # noqa: N801  # used as a statement
-    """Context manager that allows one profile at a time."""
-
-    def __enter__(self) -> None:
-        if not LOCK.acquire(blocking=False):
-            raise Busy
-
-    def __exit__(self, *failure: object) -> None:
+@contextmanager
+def _exclusive() -> Iterator[None]:
+    """Allow one profile at a time. Raises Busy."""
+    if not LOCK.acquire(blocking=False):
+        raise Busy
+    try:
+        yield
+    finally:
         LOCK.release()
 
 

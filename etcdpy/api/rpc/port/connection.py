@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.overload_report import Reason
+from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
 from etcdpy.server.errors import Stopped
 
@@ -418,5 +419,4 @@ def peer_name(transport: asyncio.BaseTransport) -> str:
     name = transport.get_extra_info("peername")
     if not isinstance(name, tuple) or len(name) < 2:
         return str(name or "unix")
-    host, port = name[:2]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return join_host_port(name[0], name[1])

@@ -20,13 +20,12 @@ from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.memory import memory_bytes
-from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
+from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
 from etcdpy.server.descriptors import client_connections_max
 
 if TYPE_CHECKING:
-    import socket
     from collections.abc import Callable, Iterable
 
     from etcdpy.api.rpc.grpc.router import Router
@@ -172,7 +171,7 @@ class Listeners:
             return str(url)
         server = await bind_url(factory, url, self._config, backlog=BACKLOG)
         self._servers.append(server)
-        return f"{url.scheme}://{_host_port(url.host, server.sockets[0])}"
+        return f"{url.scheme}://{join_host_port(url.host, server.sockets[0].getsockname()[1])}"
 
     def _tls_factory(self, protocols: ServedProtocols, port: Port) -> Factory:
         # Imported here, because `cryptography` is slow to import and most test members need no TLS.
@@ -249,11 +248,6 @@ class Listeners:
 def _remove(path: str) -> None:
     """Remove the file of a unix socket."""
     Path(path).unlink(missing_ok=True)
-
-
-def _host_port(host: str, bound: socket.socket) -> str:
-    """Return `host:port` with the configured host and the port that was actually bound."""
-    return f"[{host}]:{bound.getsockname()[1]}" if ":" in host else f"{host}:{bound.getsockname()[1]}"
 
 
 def http2_limits(config: Config) -> Limits:

@@ -20,8 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import CallTracing, Method, Router
-    from etcdpy.api.rpc.http.metrics import Source
+    from etcdpy.api.rpc.grpc.router import CallTracing, Method
     from etcdpy.api.rpc.port.port import PortLimits
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
@@ -29,23 +28,13 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Handler
 
 
-def _no_families() -> Iterable[Family]:
-    """Return no metrics. This is the default for `StatusSources.families`."""
-    return ()
-
-
-def _no_status() -> Mapping[str, object]:
-    """Return an empty status. This is the default for `StatusSources.raft_status`."""
-    return {}
-
-
 @dataclass(frozen=True, slots=True)
 class StatusSources:
     """Callbacks through which the HTTP endpoints get data from the rest of the server."""
 
-    families: Callable[[], Iterable[Family]] = _no_families
+    families: Callable[[], Iterable[Family]] = tuple
     """Returns the metrics for `/metrics`."""
-    raft_status: Callable[[], Mapping[str, object]] = _no_status
+    raft_status: Callable[[], Mapping[str, object]] = dict
     """Returns the `raft.status` value for `/debug/vars`."""
 
 
@@ -74,29 +63,15 @@ def member_listeners(
     )
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
-    probes, rest = _routes(
-        config, member, router, log, sources or StatusSources(), lambda: listeners.port.families()
-    )
-    site = HttpRouter(probes | rest | dict(routes or {}), gateway, HttpAccess(config, member))
-    listeners = Listeners(config, log, router, site, HttpRouter(probes), limits)
-    return listeners
-
-
-def _routes(
-    config: Config,
-    member: MemberView,
-    router: Router,
-    log: Logger,
-    sources: StatusSources,
-    port_families: Source,
-) -> tuple[dict[str, Handler], dict[str, Handler]]:
-    """Return two route tables: the health and metrics routes, and the routes for the client port only."""
-    is_extensive = config.metrics == EXTENSIVE
+    sources = sources or StatusSources()
     health = HealthEndpoints(member)
-    calls = partial(router.metrics.families, extensive=is_extensive)
-    metrics = MetricsEndpoint((sources.families, port_families, calls, health.families))
+    calls = partial(router.metrics.families, extensive=config.metrics == EXTENSIVE)
+    metrics = MetricsEndpoint((sources.families, lambda: listeners.port.families(), calls, health.families))
+    # Only these routes are also served at --listen-metrics-urls.
     probes = dict([("/metrics", metrics.handle), *health.routes()])
     rest = dict([version_route(member), vars_route(sources.raft_status)])
     if config.enable_pprof or config.log_level == DEBUG:
         rest |= dict([*pprof_routes(), log_level_route(log)])
-    return probes, rest
+    site = HttpRouter(probes | rest | dict(routes or {}), gateway, HttpAccess(config, member))
+    listeners: Listeners = Listeners(config, log, router, site, HttpRouter(probes), limits)
+    return listeners

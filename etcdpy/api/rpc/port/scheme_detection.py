@@ -46,10 +46,6 @@ class UndecidedConnection(asyncio.Protocol):
         if not transport.is_closing():
             successor.data_received(data)
 
-    def eof_received(self) -> bool:
-        """Close the transport, because the client disconnected without sending a request."""
-        return False
-
     def connection_lost(self, error: Exception | None) -> None:
         """Deregister from the port."""
         self._port.remove(self)
