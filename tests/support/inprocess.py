@@ -68,8 +68,19 @@ async def cluster(directory: Path, size: int = 3, **settings: Any) -> AsyncItera
 
 
 def cut(one: embed.Server, other: embed.Server, *, heal: bool = False) -> None:
-    one.peers.transport.set_blocked(other.member.member_id, not heal)
-    other.peers.transport.set_blocked(one.member.member_id, not heal)
+    """Close the raft streams between two members, and make their further raft connections fail."""
+    for source, target in ((one, other), (other, one)):
+        remote = source.peers.transport.find(target.member.member_id)
+        if remote is None:
+            continue
+        if heal:
+            vars(remote).pop("_url", None)
+            continue
+        # Not a closed port, because a refused connection would show that the member has exited.
+        remote._url = lambda source=source: f"unix://{source.member.config.data_dir}/missing"
+        for writer in remote._writers.values():
+            writer.abort()
+        remote._start_readers()
 
 
 def isolate(servers: Servers, alone: embed.Server, *, heal: bool = False) -> None:

@@ -162,8 +162,6 @@ class PeerListener:
             raise Refused(404, "error sender not found")
         if parse_id(headers.get(RAFT_TO, "")) != self._local_member.member_id:
             raise Refused(412, "to field mismatch")
-        if remote.is_blocked:
-            raise Refused(503, "blocked")
         assert isinstance(request, Http1Request), "streams need HTTP/1.1"
         await request.start_response({**self._cluster_header(), SERVER_VERSION: ETCD_VERSION})
         writer = remote.attach(kind, request.take_transport())
@@ -205,10 +203,6 @@ class PeerListener:
 
     def _check_sender(self, request: Request) -> None:
         check_request(request.headers, self._local_member.cluster_id)
-        sender = parse_id(request.headers.get(SERVER_FROM, ""))
-        remote = None if sender is None else self._transport.find(sender)
-        if remote is not None and remote.is_blocked:
-            raise Refused(503, "blocked")
         self._add_unconfigured(request)
 
     def _add_unconfigured(self, request: Request) -> None:

@@ -25,7 +25,7 @@ class Prober:
     """Probes one member.
 
     Args:
-        next_url: returns the URL to probe, or None to skip this probe.
+        next_url: returns the URL to probe.
         headers: the headers to send with each request.
         on_response: called with the headers of each response.
     """
@@ -33,7 +33,7 @@ class Prober:
     def __init__(
         self,
         member_id: int,
-        next_url: Callable[[], str | None],
+        next_url: Callable[[], str],
         client: HttpClient,
         log: Logger,
         metrics: PeerMetrics,
@@ -61,8 +61,6 @@ class Prober:
         """Measure the round-trip time, on a connection that carries no other requests."""
         loop = asyncio.get_running_loop()
         started, url = loop.time(), self._next_url()
-        if url is None:
-            return
         try:
             answer = await self._client.request(
                 "GET", url, "/raft/probing", headers=self._headers, seconds=PROBE_TIMEOUT_S

@@ -153,20 +153,11 @@ class RemoteMember:
         self._tasks: set[asyncio.Task[None]] = set()
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
-        self._prober = Prober(
-            member_id,
-            lambda: None if self.is_blocked else self._url(),
-            client,
-            log,
-            self._metrics,
-            headers,
-            self._check_response,
-        )
+        self._prober = Prober(member_id, self._url, client, log, self._metrics, headers, self._check_response)
         self._history_id = NO_HISTORY  # the history id that the peer last reported
         self._reader_tasks: list[asyncio.Task[None]] = []
         self.active_since: float | None = None
         self.was_active = False
-        self.is_blocked = False  # fault injection: drops all traffic
         if opens_streams:
             self._start_readers()
             self._spawn(self._prober.probe_forever())
@@ -178,9 +169,6 @@ class RemoteMember:
         """Send a message through a stream or the pipeline. If the queue is full, report it as unsent."""
         if message.type is MessageType.SNAP:
             self._spawn(self._send_snapshot(message))
-            return
-        if self.is_blocked:
-            self._report_unsent()
             return
         writer = self._writer(APP_STREAM if message.type is MessageType.APP else MESSAGE_STREAM)
         writer = writer or self._writer(MESSAGE_STREAM)
@@ -221,8 +209,6 @@ class RemoteMember:
 
     def send_heartbeats(self, write_timeout_s: float = WRITE_TIMEOUT_S) -> None:
         """Write a link heartbeat to each stream, and abort streams whose writes have timed out."""
-        if self.is_blocked:
-            return
         now = self._loop.time()
         for kind, writer in list(self._writers.items()):
             if writer.is_stuck(now, write_timeout_s):
@@ -258,7 +244,7 @@ class RemoteMember:
         try:
             full, database = await self._local_member.open_snapshot(message)
             try:
-                ok = not self.is_blocked and await self._post_snapshot(full, database)
+                ok = await self._post_snapshot(full, database)
             finally:
                 database.close()
         except OSError as error:
@@ -334,8 +320,7 @@ class RemoteMember:
     async def _read_forever(self, kind: str) -> None:
         while True:
             started = self._loop.time()
-            if not self.is_blocked:
-                await self._read_stream(kind)
+            await self._read_stream(kind)
             await asyncio.sleep(max(0.0, started + DIAL_PAUSE_S - self._loop.time()))
 
     async def _read_stream(self, kind: str) -> None:
@@ -390,8 +375,6 @@ class RemoteMember:
         def receive(data: bytes) -> None:
             metrics = self._metrics_unknown
             for message in decoder.feed(data):
-                if self.is_blocked:
-                    raise ConnectionResetError("blocked")
                 metrics = self._metrics
                 self._local_member.step(message)
             metrics.received_bytes += len(data)
@@ -450,8 +433,7 @@ class RemoteMember:
 
         A peer is not lost while a stream that it opened still works, even if we cannot dial it.
         """
-        has_writer = not self.is_blocked and self._writer(MESSAGE_STREAM) is not None
-        return self.was_active and self.active_since is None and not has_writer
+        return self.was_active and self.active_since is None and self._writer(MESSAGE_STREAM) is None
 
     @property
     def is_gone(self) -> bool:

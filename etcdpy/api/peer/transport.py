@@ -143,12 +143,6 @@ class PeerTransport:
         """Return the ids of the other members of the configuration, ascending."""
         return sorted(self._remotes)
 
-    def set_blocked(self, member_id: int, is_blocked: bool) -> None:
-        """Drop all traffic from and to a member: fault injection for tests without firewall rules."""
-        remote = self._remotes.get(member_id)
-        if remote is not None:
-            remote.is_blocked = is_blocked
-
     async def _heartbeat_forever(self) -> None:
         while True:
             await asyncio.sleep(LINK_HEARTBEAT_S)

@@ -31,6 +31,7 @@ from tests.support.waiting import wait_until
 
 CLUSTER = 0xABCDEF
 DEADLINE_S = 60
+CLOSED_URL = "http://127.0.0.1:1"
 
 
 class FakeDatabase:
@@ -247,13 +248,13 @@ def test_pipeline_uses_a_limited_number_of_connections() -> None:
     run(scenario)
 
 
-def test_blocked_snapshot_is_reported_as_failed() -> None:
-    """Otherwise raft would wait for its end, and send nothing after the member has been unblocked."""
+def test_snapshot_for_an_unreachable_member_is_reported_as_failed() -> None:
+    """Otherwise raft would wait for its end, and send nothing after the member has become reachable."""
 
     async def scenario() -> None:
         async with pair() as (one, two):
             await connect(one, two)
-            one.transport.set_blocked(2, True)
+            one.transport.find(2).set_urls([CLOSED_URL])
             snapshot = Snapshot(5, 1, ConfState([1, 2]), b"{}")
             one.transport.send([Message(MessageType.SNAP, to=2, from_=1, term=1, snapshot=snapshot)])
             assert await one.member.snapshots.get() == (2, False)
@@ -268,10 +269,10 @@ def test_the_pause_between_snapshots_grows_until_one_succeeds() -> None:
             await connect(one, two)
             snapshot, pauses = Snapshot(5, 1, ConfState([1, 2]), b"{}"), []
             one.transport.find(2)._snapshot_pause_s = 0.01  # the clock may not move during a failure
-            for is_blocked in (True, True, False):
-                one.transport.set_blocked(2, is_blocked)
+            for url in (CLOSED_URL, CLOSED_URL, two.url):
+                one.transport.find(2).set_urls([url])
                 one.transport.send([Message(MessageType.SNAP, to=2, from_=1, term=1, snapshot=snapshot)])
-                assert await one.member.snapshots.get() == (2, not is_blocked)
+                assert await one.member.snapshots.get() == (2, url == two.url)
                 pauses.append(one.transport.find(2)._snapshot_pause_s)
             assert pauses[1] > pauses[0] > pauses[2] == 0
 
@@ -333,15 +334,14 @@ def test_stream_is_reopened_after_an_exception_in_the_receiver() -> None:
     run(scenario)
 
 
-def test_blocked_member_receives_nothing_until_it_is_unblocked() -> None:
+def test_unreachable_member_receives_nothing_until_it_is_reachable() -> None:
     async def scenario() -> None:
         async with pair() as (one, two):
-            await connect(one, two)
-            one.transport.set_blocked(2, True)
+            one.transport.add(2, [CLOSED_URL])
             one.transport.send([heartbeat(2, 1)])
             assert await one.member.unreachable.get() == 2
             assert two.member.received.empty()
-            one.transport.set_blocked(2, False)
+            one.transport.find(2).set_urls([two.url])
             one.transport.send([heartbeat(2, 1)])
             assert (await two.member.received.get()).from_ == 1
 
