@@ -51,7 +51,7 @@ class MessageObserver(Protocol):
 
 
 class PeerApi:
-    """Implements `peer.local_member.LocalMember`, except for the transfer of snapshots."""
+    """Handles the requests of peers. `peer.local_member.LocalMember` adds the transfer of snapshots."""
 
     observer: MessageObserver | None = None
 

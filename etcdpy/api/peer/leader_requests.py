@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.api.peer.forwarded_calls import LeaderLink
-    from etcdpy.api.peer.local_member import LeaderHandlers
     from etcdpy.server.member import Member
+    from etcdpy.server.peer_api import PeerApi
     from etcdpy.server.proposals import Done
 
 TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
@@ -91,7 +91,7 @@ class LeaderRequests:
         self._forwarded.send(Post(f"{PROMOTE}{member_id}", b"", token), parse, done)
 
 
-def serve_request(leader: LeaderHandlers, request: Post, done: Callable[[int, bytes], None]) -> None:
+def serve_request(leader: PeerApi, request: Post, done: Callable[[int, bytes], None]) -> None:
     """Serve a forwarded request with a leader in this process, and call `done(status, body)`."""
     if request.path == renewal_batches.PATH:
         leader.renew_leases(request.data, done)

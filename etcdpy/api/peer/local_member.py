@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -15,10 +16,9 @@ from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator
 
     from etcdpy.raft.messages import Message
-    from etcdpy.server.history import History
     from etcdpy.server.runtime import Runtime
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
@@ -45,62 +45,10 @@ class Database(Protocol):
         """Release the snapshot, whether or not it was read to the end."""
 
 
-class LeaderHandlers(Protocol):
-    """The requests that only the leader answers. Callbacks receive an HTTP status and a body."""
+class LocalMember(PeerApi, ABC):
+    """The local member as the peer port sees it. The simulator has its own transfer of snapshots."""
 
-    def renew_lease(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
-        """Handle POST /leases."""
-
-    def renew_leases(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
-        """Handle a batch of renewals (`server.renewal_batches`)."""
-
-    def lease_time_to_live(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
-        """Handle POST /leases/internal."""
-
-    def promote(self, member_id: int, token: str, done: Callable[[int, bytes], None]) -> None:
-        """Handle POST /members/promote/<id>; `token` is the auth token of the client."""
-
-
-class LocalMember(LeaderHandlers, Protocol):
-    """The local member as the peer port sees it. Callbacks receive an HTTP status and a body."""
-
-    member_id: int
-    cluster_id: int
-    history: History
-
-    def step(self, message: Message) -> None:
-        """Pass a peer's message to Raft."""
-
-    def report_unreachable(self, member_id: int) -> None:
-        """Report that a message to the member `member_id` could not be sent."""
-
-    def report_snapshot(self, member_id: int, ok: bool) -> None:
-        """Report whether a snapshot was sent to the member `member_id`."""
-
-    def is_removed(self, member_id: int) -> bool:
-        """Return whether the member `member_id` has been removed from the cluster."""
-
-    def permanently_removed(self) -> None:
-        """Handle a peer's report that the local member has been removed from the cluster."""
-
-    def members_json(self) -> bytes:
-        """Return the body of GET /members."""
-
-    def version_json(self) -> bytes:
-        """Return the body of GET /version."""
-
-    def founding_json(self) -> bytes:
-        """Return the body of GET /etcdpy/founding."""
-
-    def space_json(self) -> bytes:
-        """Return the body of GET /etcdpy/space."""
-
-    def hash_kv(self, revision: int, done: Callable[[int, bytes], None]) -> None:
-        """Handle GET /members/hashkv."""
-
-    def downgrade_enabled(self, done: Callable[[int, bytes], None]) -> None:
-        """Handle GET /downgrade/enabled."""
-
+    @abstractmethod
     async def receive_snapshot(
         self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
@@ -115,6 +63,7 @@ class LocalMember(LeaderHandlers, Protocol):
             Refused: this member got a different history id during the transfer.
         """
 
+    @abstractmethod
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
         """Create a snapshot. Return the message with the snapshot's metadata, and the database.
 
@@ -154,8 +103,8 @@ class _ScheduledReader:
             result.set_result(b"".join(parts))
 
 
-class LocalMemberAdapter(PeerApi):
-    """Implements `LocalMember` by extending `PeerApi` with the coroutines for snapshot transfer."""
+class LocalMemberAdapter(LocalMember):
+    """The `LocalMember` of a real server, whose snapshots are files."""
 
     def __init__(self, runtime: Runtime, received: ReceivedDatabases) -> None:
         super().__init__(runtime)

@@ -10,11 +10,11 @@ from dataclasses import replace
 from io import BytesIO
 from typing import TYPE_CHECKING
 
+from etcdpy.api.peer.local_member import LocalMember
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.proto.rpc_pb2 import LeaseKeepAliveRequest
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
-from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot, describe
 from etcdpy.testing.simulation.backend import Database
 
@@ -78,8 +78,8 @@ class _OutgoingDatabase(BytesIO):
         return super().read(min(size, SNAPSHOT_PIECE_BYTES))
 
 
-class SimLocalMember(PeerApi):
-    """Implements `peer.local_member.LocalMember` with simulated databases.
+class SimLocalMember(LocalMember):
+    """A `LocalMember` with simulated databases.
 
     Attributes:
         renewed_at: for each lease id, when this member last received or answered a forwarded renewal. This
