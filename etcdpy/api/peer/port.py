@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.api.peer.calls import PeerCalls
 from etcdpy.api.peer.listener import PeerListener
 from etcdpy.api.peer.transport import PeerTransport
+from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
 
 if TYPE_CHECKING:
@@ -49,16 +50,14 @@ class PeerPort:
         self._log = log
         self._tls = tls
         self._loop = asyncio.get_running_loop()
-        urls = [str(url) for url in member.config.initial_advertise_peer_urls]
         config = member.config
         self.transport = PeerTransport(
             local_member,
-            urls,
+            [str(url) for url in config.initial_advertise_peer_urls],
             log,
-            None if tls is None else tls.client_context,
+            peer_client(config, tls),
             read_timeout_s=config.raft_read_timeout_s,
             write_timeout_s=config.raft_write_timeout_s,
-            local_address=local_address_of(config) if config.features["SetMemberLocalAddr"] else None,
         )
         self.calls = PeerCalls(member, self.transport.client, local_member)
         self._listener = PeerListener(local_member, self.transport, log, tls)
@@ -150,6 +149,12 @@ async def bind_peer_url(url: Url, http: HttpServer, config: Config, tls: PeerTls
         loop = asyncio.get_running_loop()
         return await loop.create_unix_server(factory, url.address, start_serving=False, backlog=BACKLOG)
     return await bind_url(factory, url, config, backlog=BACKLOG)
+
+
+def peer_client(config: Config, tls: PeerTls | None) -> HttpClient:
+    """Return a client for requests to peer ports."""
+    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
+    return HttpClient(None if tls is None else tls.client_context, local_address)
 
 
 def local_address_of(config: Config) -> str | None:

@@ -13,7 +13,6 @@ from etcdpy.net.http1.client import HttpClient
 from etcdpy.raft.messages import Message, MessageType
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Iterable, Sequence
 
     from etcdpy.api.peer.local_member import LocalMember
@@ -25,7 +24,7 @@ class PeerTransport:
 
     Args:
         peer_urls: our advertised peer URLs, sent to members whose configuration does not contain us yet.
-        tls: context for connections to https URLs.
+        client: sends all requests, and is closed by `stop`.
     """
 
     def __init__(
@@ -33,11 +32,10 @@ class PeerTransport:
         local_member: LocalMember,
         peer_urls: list[str],
         log: Logger,
-        tls: ssl.SSLContext | None = None,
+        client: HttpClient | None = None,
         *,
         read_timeout_s: float = READ_TIMEOUT_S,
         write_timeout_s: float = WRITE_TIMEOUT_S,
-        local_address: str | None = None,
     ) -> None:
         self._local_member = local_member
         self._write_timeout_s = write_timeout_s
@@ -50,7 +48,7 @@ class PeerTransport:
         # Tasks that close the connections to members that have been removed.
         self._stopping: set[asyncio.Task[None]] = set()
         self._read_timeout_s = read_timeout_s
-        self.client = HttpClient(tls, local_address)
+        self.client = client or HttpClient()
         self._heartbeats = asyncio.get_running_loop().create_task(self._heartbeat_forever())
         local_member.history.on_learned = self._announce_history
         self._announce_history()

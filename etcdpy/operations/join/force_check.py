@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.api.peer.initial_cluster import fetch_members
-from etcdpy.api.peer.port import local_address_of
-from etcdpy.net.http1.client import HttpClient
+from etcdpy.api.peer.port import peer_client
 from etcdpy.operations.join.waiting_port import WaitingPort
 from etcdpy.server.force_flag import FORCED_NAME
 from etcdpy.server.startup.bootstrap import layout
@@ -25,6 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.tls import PeerTls
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
+    from etcdpy.net.http1.client import HttpClient
     from etcdpy.server.startup.bootstrap import StoredCluster
     from etcdpy.state.cluster import Member
 
@@ -52,8 +52,7 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
     port = WaitingPort(
         FoundingReport(Stage.HISTORY, ids.cluster_id, ids.member_id, config.client_urls), log, tls
     )
-    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
-    client = HttpClient(None if tls is None else tls.client_context, local_address)
+    client = peer_client(config, tls)
     async with port.serving(config):
         try:
             voter = await _find_voter_with_data(client, stored)

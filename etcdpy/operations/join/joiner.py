@@ -8,10 +8,9 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.initial_cluster import is_version_reported, resolve_url
-from etcdpy.api.peer.port import local_address_of
+from etcdpy.api.peer.port import peer_client
 from etcdpy.client.errors import EtcdError
 from etcdpy.config.validation import check_initial_cluster
-from etcdpy.net.http1.client import HttpClient
 from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
 from etcdpy.operations.join.decision import (
     Add,
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.tls import PeerTls
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
+    from etcdpy.net.http1.client import HttpClient
     from etcdpy.operations.join.decision import Seen
     from etcdpy.server.member import Member
     from etcdpy.state.cluster.bootstrap import Cluster
@@ -54,11 +54,10 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
     ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
     report = FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16))
     port = WaitingPort(report, log, tls, applicant.founding)
-    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
     async with AsyncExitStack() as stack:
         api = ClusterApi(config, root_password, log)
         stack.push_async_callback(api.close)
-        http = HttpClient(None if tls is None else tls.client_context, local_address)
+        http = peer_client(config, tls)
         stack.push_async_callback(http.close)
         await stack.enter_async_context(port.serving(config))
         place = await _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log).run()

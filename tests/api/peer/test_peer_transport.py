@@ -18,6 +18,7 @@ from etcdpy.api.peer.metrics import PeerMetrics
 from etcdpy.api.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS, StreamWriter
 from etcdpy.api.peer.transport import PeerTransport, drop_redundant
 from etcdpy.config.logs.logger import Logger
+from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import close_listeners
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
@@ -645,7 +646,10 @@ def test_local_address_is_the_source_of_connections() -> None:
     """The feature gate SetMemberLocalAddr sets it."""
 
     async def scenario() -> None:
-        for settings, expected in (({}, "127.0.0.1"), ({"local_address": "127.0.0.9"}, "127.0.0.9")):
+        for settings, expected in (
+            ({}, "127.0.0.1"),
+            ({"client": HttpClient(None, "127.0.0.9")}, "127.0.0.9"),
+        ):
             async with silent_peer(**settings) as silent:
                 requests = [await silent.requests.get() for _ in range(2)]
                 assert {address for _, address in requests} == {expected}
