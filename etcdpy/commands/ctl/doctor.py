@@ -12,7 +12,7 @@ from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.commands.ctl.usage import connection_flags
 from etcdpy.operations.doctor.gathering import gather
-from etcdpy.operations.doctor.report import Level, Program, report_json
+from etcdpy.operations.doctor.report import Program, Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.operations.doctor.sources import Access
 
@@ -47,5 +47,5 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
         printer.show(Output(json=lambda: report_json(report, program)))
     else:
         write(report_text(report, has_borders=printer.format == "table", program=program))
-    if report.level is not Level.HEALTHY:
+    if report.level is not Severity.HEALTHY:
         raise CommandError("", int(report.level))

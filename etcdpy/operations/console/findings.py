@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
-    from etcdpy.operations.doctor.observations import Port
+    from etcdpy.operations.doctor.observations import TlsPort
 
 STEP_S: Final = 2.0
 EXAMINATIONS_MAX: Final = 2
@@ -41,7 +41,7 @@ class Findings:
         self._families = families
         self._running: dict[str | None, asyncio.Task[dict[str, object]]] = {}
         self._slots = asyncio.Semaphore(EXAMINATIONS_MAX)
-        self._ports: dict[str, Port | None] = {}
+        self._ports: dict[str, TlsPort | None] = {}
         self._ports_since = -math.inf
 
     async def report(self, token: str | None) -> dict[str, object]:

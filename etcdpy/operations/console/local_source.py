@@ -12,7 +12,7 @@ from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable
 from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.metrics import parse_metrics
-from etcdpy.operations.doctor.observations import ClockOffset, Contact, Port
+from etcdpy.operations.doctor.observations import ClockOffset, Contact, TlsPort
 from etcdpy.operations.doctor.threads import complete
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -76,7 +76,9 @@ class LocalSource:
         metrics = parse_metrics(self._read(lambda: exposition(self._families())))
         certificates = certificates_in(self._config.cert_file, self._config.trusted_ca_file)
         needs_certificate = metrics.flags["client-cert-auth"] == "true"
-        port = Port(certificates=certificates, needs_certificate=needs_certificate) if certificates else None
+        port = (
+            TlsPort(certificates=certificates, needs_certificate=needs_certificate) if certificates else None
+        )
         return replace(contact, metrics=metrics, clock=ClockOffset(), port=port)
 
     def with_exact_clock(self, contact: Contact) -> Contact:

@@ -25,7 +25,7 @@ from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, Failure
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.hidden_dials import add_hidden_dials
-from etcdpy.operations.doctor.observations import Contact, Member, Observations
+from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
 from etcdpy.operations.doctor.peer_ports import ask_peer_port, is_at_other_server
 from etcdpy.operations.doctor.sockets import is_local, unix_s
 from etcdpy.operations.doctor.sources import AUTH_ERRORS, RemoteSource
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.client.settings import Settings
-    from etcdpy.operations.doctor.observations import Hash, Port
+    from etcdpy.operations.doctor.observations import Hash, TlsPort
     from etcdpy.operations.doctor.sockets import Dialer
     from etcdpy.operations.doctor.sources import Access, Source
     from etcdpy.proto import rpc_pb2 as pb
@@ -191,13 +191,13 @@ class _Examination:
             visit.ask_status()
 
     def _member(
-        self, listed: pb.Member, ports: dict[str, Port | None], hashes: dict[Visit, Hash | str]
-    ) -> Member:
+        self, listed: pb.Member, ports: dict[str, TlsPort | None], hashes: dict[Visit, Hash | str]
+    ) -> SeenMember:
         visit = self._found[listed.ID]
         is_silent = visit is None or visit.contact.failure is not None
         metrics = None if visit is None else visit.contact.metrics
         dialers = self._peer_dialers(listed)
-        return Member(
+        return SeenMember(
             id=listed.ID,
             name=listed.name,
             is_learner=listed.isLearner,
@@ -219,14 +219,14 @@ class _Examination:
                 dialers += [self._access.dialer(url)] if is_here or not is_local(url) else []
         return dialers
 
-    def _inspect_all_peer_ports(self, listed: Sequence[pb.Member]) -> dict[int, dict[str, Port | None]]:
+    def _inspect_all_peer_ports(self, listed: Sequence[pb.Member]) -> dict[int, dict[str, TlsPort | None]]:
         ports = threads.map_at_once(self._inspect_peer_ports, listed)
         return {member.ID: one for member, one in zip(listed, ports, strict=True)}
 
-    def _inspect_peer_ports(self, member: pb.Member) -> dict[str, Port | None]:
+    def _inspect_peer_ports(self, member: pb.Member) -> dict[str, TlsPort | None]:
         """Read the certificates of a member's peer ports, without presenting the client's certificate."""
 
-        def inspect(url: str) -> Port | None:
+        def inspect(url: str) -> TlsPort | None:
             try:
                 return self._access.port_without_certificate(url)
             except BadEndpoint:
@@ -292,11 +292,11 @@ def _is_consistent(visits: list[Visit]) -> bool:
     )
 
 
-def _responding_members(visits: list[Visit], hashes: dict[Visit, Hash | str]) -> list[Member]:
+def _responding_members(visits: list[Visit], hashes: dict[Visit, Hash | str]) -> list[SeenMember]:
     """Return the members that responded. This is the fallback when no member list is available."""
     by_id = {visit.contact.member_id: visit for visit in visits if visit.contact.member_id}
     return [
-        Member(
+        SeenMember(
             id=member_id,
             is_learner=visit.contact.status is not None and visit.contact.status.isLearner,
             contact=visit.contact,

@@ -126,7 +126,7 @@ class ClockOffset:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Port:
+class TlsPort:
     """The result of a TLS handshake with a port.
 
     Attributes:
@@ -139,7 +139,7 @@ class Port:
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class RaftView:
     """The state that all members should agree on. `members` holds (id, is learner, peer URLs)."""
 
     leader_id: int
@@ -191,7 +191,7 @@ class Contact:
     reports_no_leader: bool = False
     slowed: tuple[SlowedClient, ...] = ()
     clock: ClockOffset | None = None
-    port: Port | None = None
+    port: TlsPort | None = None
 
     @property
     def member_id(self) -> int:
@@ -206,10 +206,14 @@ class Contact:
         return self.read_s is not None and self.read_s < math.inf
 
     @property
-    def view(self) -> View:
+    def view(self) -> RaftView:
         """The leader, term and member list that this member reports."""
         members = frozenset((one.ID, one.isLearner, frozenset(one.peerURLs)) for one in self.listed)
-        return View(self.status.leader, self.status.raftTerm, members) if self.status else View(0, 0, members)
+        return (
+            RaftView(self.status.leader, self.status.raftTerm, members)
+            if self.status
+            else RaftView(0, 0, members)
+        )
 
     @property
     def has_leader(self) -> bool | None:
@@ -231,7 +235,7 @@ class Hash:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class SeenMember:
     """A member and its best contact. A member that has never started has no contact.
 
     Attributes:
@@ -247,7 +251,7 @@ class Member:
     peer_urls: tuple[str, ...] = ()
     client_urls: tuple[str, ...] = ()
     contact: Contact | None = None
-    peer_ports: Mapping[str, Port | None] = field(default_factory=dict)
+    peer_ports: Mapping[str, TlsPort | None] = field(default_factory=dict)
     peer_answer: PeerAnswer | None = None
     has_foreign_peer_url: bool = False
     hash: Hash | str | None = None
@@ -289,7 +293,7 @@ class Observations:
 
     now: float
     endpoints: tuple[Contact, ...] = ()
-    members: tuple[Member, ...] = ()
+    members: tuple[SeenMember, ...] = ()
     cluster_id: int = 0
     member_list_problem: str = ""
     hash_problem: str = ""

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _BEFORE_COMMAND: Final = ": etcdpyctl "
 
 
-class Level(IntEnum):
+class Severity(IntEnum):
     """The severity of a finding. The value is the exit code that monitoring systems expect."""
 
     HEALTHY = 0
@@ -37,7 +37,7 @@ class Finding:
         endpoints: the endpoints for the command, if they differ from the report's.
     """
 
-    level: Level
+    level: Severity
     code: str
     text: str
     remedy: str
@@ -112,7 +112,7 @@ class Report:
         unarchived_age_s: the age of the oldest change that is not in the backup; None without a known backup.
     """
 
-    level: Level
+    level: Severity
     title: str
     summary: str
     failures_survived: int | None

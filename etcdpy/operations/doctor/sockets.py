@@ -21,7 +21,7 @@ from etcdpy.client.settings import Endpoint, Tls
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
-from etcdpy.operations.doctor.observations import ClockOffset, Port
+from etcdpy.operations.doctor.observations import ClockOffset, TlsPort
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ class Dialer:
                 return bytes(response)
         raise ConnectionError(f"{path} is larger than {PAGE_BYTES_MAX >> 20} MiB")
 
-    def inspect(self, *, as_stranger: bool) -> Port | None:
+    def inspect(self, *, as_stranger: bool) -> TlsPort | None:
         """Read the server's certificate without verifying it. Return None if the handshake fails.
 
         Args:
@@ -190,7 +190,7 @@ class Dialer:
                     is_refused = True
         except OSError:
             return None
-        return Port(certificates=certificates, needs_certificate=is_refused)
+        return TlsPort(certificates=certificates, needs_certificate=is_refused)
 
 
 def is_local(url: str) -> bool:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.client.settings import Settings
-    from etcdpy.operations.doctor.observations import Port
+    from etcdpy.operations.doctor.observations import TlsPort
 
 Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
@@ -84,13 +84,13 @@ class Access:
     uses_certificate_user: bool = True
     hash_timeout_s: float | None = None
     hashes_only_if_cheap: bool = False
-    ports: dict[str, Port | None] = field(default_factory=dict)
+    ports: dict[str, TlsPort | None] = field(default_factory=dict)
 
     def dialer(self, url: str) -> Dialer:
         """Return a dialer for a URL. Raises BadEndpoint."""
         return Dialer(Endpoint.parse(url), self.settings.tls, self.settings.dial_timeout)
 
-    def port_without_certificate(self, url: str) -> Port | None:
+    def port_without_certificate(self, url: str) -> TlsPort | None:
         """Inspect a port without a client certificate; None if the handshake fails. Raises BadEndpoint."""
         if self.ports.get(url) is None:
             self.ports[url] = self.dialer(url).inspect(as_stranger=True)
@@ -195,7 +195,7 @@ class RemoteSource:
         except (OSError, ValueError, RecursionError):
             return {}
 
-    def _port(self, contact: Contact) -> Port | None:
+    def _port(self, contact: Contact) -> TlsPort | None:
         """Inspect the TLS port. Connect without a certificate only if `--client-cert-auth` is unknown."""
         port = self._dialer.inspect(as_stranger=False)
         if port is None or not self._dialer.has_certificate:

@@ -16,7 +16,7 @@ from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.files import read_authorities, read_key_pair, refuse_flaw
 from etcdpy.net.tls.setups import LoggingObserver
 from etcdpy.operations.join.addresses import find_flaw
-from etcdpy.operations.join.decision import Space, View
+from etcdpy.operations.join.decision import DiskUse, MemberList
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster import Member
 from etcdpy.state.cluster.urls import BadUrl, Url
@@ -42,7 +42,7 @@ class Listing:
     """
 
     url: str
-    view: View | None = None
+    view: MemberList | None = None
     member_id: int = 0
     error: EtcdError | OSError | None = None
     is_answered: bool = True
@@ -131,23 +131,23 @@ class ClusterApi:
             Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs), one.isLearner)
             for one in response.members
         )
-        view = View(response.header.cluster_id, tuple(sorted(members, key=lambda member: member.id)))
+        view = MemberList(response.header.cluster_id, tuple(sorted(members, key=lambda member: member.id)))
         return Listing(url, view, response.header.member_id)
 
-    async def read_space(self, listings: Iterable[Listing]) -> tuple[Space, ...]:
+    async def read_space(self, listings: Iterable[Listing]) -> tuple[DiskUse, ...]:
         """Return the database size and quota of each member that answered MemberList and answers Status."""
         urls = {one.member_id: one.url for one in listings if one.view is not None}
         found = await asyncio.gather(*map(self._read_space_at, urls.values()))
         return tuple(one for one in found if one is not None)
 
-    async def _read_space_at(self, url: str) -> Space | None:
+    async def _read_space_at(self, url: str) -> DiskUse | None:
         try:
             status = await self._client_at(url).call(
                 rpcs.STATUS, pb.StatusRequest(), endpoint=url, timeout=LIST_TIMEOUT_S
             )
         except (EtcdError, OSError):
             return None
-        return Space(status.dbSize, status.dbSizeQuota)
+        return DiskUse(status.dbSize, status.dbSizeQuota)
 
     def client_for(self, cluster_id: int, listings: Sequence[Listing]) -> AsyncClient:
         """Return a client for one membership change, at a URL that has just responded for this cluster.

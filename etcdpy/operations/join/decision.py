@@ -66,7 +66,7 @@ class Applicant:
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class MemberList:
     """The member list as reported by one member, sorted by id."""
 
     cluster_id: int
@@ -74,7 +74,7 @@ class View:
 
 
 @dataclass(frozen=True, slots=True)
-class Space:
+class DiskUse:
     """A member's database size and quota. The quota is negative if unlimited, and 0 if not reported."""
 
     size_bytes: int
@@ -110,8 +110,8 @@ class Seen:
     """
 
     reports: Mapping[int, FoundingReport] = field(default_factory=dict)
-    views: tuple[View, ...] = ()
-    confirmed: Mapping[int, View] = field(default_factory=dict)
+    views: tuple[MemberList, ...] = ()
+    confirmed: Mapping[int, MemberList] = field(default_factory=dict)
     dials: frozenset[Dial] = frozenset()
     earlier_call: Dial | None = None
     has_listened: bool = True
@@ -119,7 +119,7 @@ class Seen:
     occupied_url: str = ""
     failure: str = ""
     is_denied: bool = False
-    space: tuple[Space, ...] = ()
+    space: tuple[DiskUse, ...] = ()
     remote_url: str = ""
 
 
@@ -141,14 +141,14 @@ class Adopt:
 class Add:
     """Add a learner with our peer URLs."""
 
-    view: View
+    view: MemberList
 
 
 @dataclass(frozen=True, slots=True)
 class Remove:
     """Remove the member that has lost its data."""
 
-    view: View
+    view: MemberList
     member: Member
 
 
@@ -200,7 +200,7 @@ def decide(applicant: Applicant, seen: Seen) -> Step:
     return _adopt(applicant, seen, view, own)
 
 
-def has_smaller_quota(applicant: Applicant, space: Iterable[Space]) -> bool:
+def has_smaller_quota(applicant: Applicant, space: Iterable[DiskUse]) -> bool:
     """Return whether a member reports a larger quota than ours."""
     own = applicant.quota_bytes
     return own >= 0 and any(one.quota_bytes < 0 or one.quota_bytes > own for one in space)
@@ -246,7 +246,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
     return "" if seen.has_listened else "members of an earlier cluster may still call"
 
 
-def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
+def _find_conflict(applicant: Applicant, view: MemberList, own: Member | None) -> str:
     """Return an error message if a member matches only our name or only our peer URLs, otherwise ""."""
     for member in view.members:
         urls = ",".join(member.peer_urls)
@@ -269,7 +269,7 @@ def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
     return ""
 
 
-def _check_quota(applicant: Applicant, space: tuple[Space, ...]) -> Refuse | None:
+def _check_quota(applicant: Applicant, space: tuple[DiskUse, ...]) -> Refuse | None:
     """Reject a quota that cannot hold the data, unless no member has a larger quota.
 
     Free pages count, because a member that replays the log instead of a snapshot grows to the same size.
@@ -301,14 +301,14 @@ def _check_peer_urls(applicant: Applicant, seen: Seen) -> Refuse | None:
     return None
 
 
-def _is_second_voter(view: View, own: Member | None) -> bool:
+def _is_second_voter(view: MemberList, own: Member | None) -> bool:
     """Return whether we are the unstarted voter in a cluster of two, which has no quorum until we start."""
     if own is None or own.is_learner or own.client_urls:
         return False
     return len(_other_voters(view, own)) == 1
 
 
-def _add(applicant: Applicant, seen: Seen, view: View) -> Step:
+def _add(applicant: Applicant, seen: Seen, view: MemberList) -> Step:
     return (
         _check_peer_urls(applicant, seen)
         or _wait_for_place(applicant, view, None)
@@ -317,7 +317,7 @@ def _add(applicant: Applicant, seen: Seen, view: View) -> Step:
     )
 
 
-def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
+def _replace(applicant: Applicant, seen: Seen, view: MemberList, old: Member) -> Step:
     voters = _other_voters(view, old)
     return (
         _check_peer_urls(applicant, seen)  # check first, so that adding cannot fail after the removal
@@ -329,7 +329,7 @@ def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
     )
 
 
-def _adopt(applicant: Applicant, seen: Seen, view: View, own: Member) -> Step:
+def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: Member) -> Step:
     voters = _other_voters(view, own)
     if own.is_learner:
         voters = [one for one in voters if one.id in seen.confirmed]
@@ -347,7 +347,7 @@ def _wait_for_health(seen: Seen, voters: Iterable[Member]) -> Wait | None:
     return Wait(f"all other voters must be healthy; waiting for {_names(unhealthy)}") if unhealthy else None
 
 
-def _wait_for_dials(seen: Seen, view: View, own: Member, voters: Iterable[Member]) -> Wait | None:
+def _wait_for_dials(seen: Seen, view: MemberList, own: Member, voters: Iterable[Member]) -> Wait | None:
     missing = [one for one in voters if Dial(view.cluster_id, one.id, own.id) not in seen.dials]
     if not missing:
         return None
@@ -357,7 +357,7 @@ def _wait_for_dials(seen: Seen, view: View, own: Member, voters: Iterable[Member
     )
 
 
-def _wait_for_place(applicant: Applicant, view: View, old: Member | None) -> Wait | None:
+def _wait_for_place(applicant: Applicant, view: MemberList, old: Member | None) -> Wait | None:
     learners = [one for one in view.members if one.is_learner and one is not old]
     if len(learners) < applicant.learners_max:
         return None
@@ -377,7 +377,7 @@ def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
     return Wait(f"no member reports the size of its database: {seen.failure or 'Status fails'}")
 
 
-def _other_voters(view: View, own: Member) -> list[Member]:
+def _other_voters(view: MemberList, own: Member) -> list[Member]:
     return [one for one in view.members if not one.is_learner and one is not own]
 
 

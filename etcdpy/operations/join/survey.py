@@ -16,7 +16,7 @@ from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.net.http1.name_lookups import find_addresses
 from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
 from etcdpy.operations.join.cluster_api import describe_denial, describe_failures, is_denial, valid_urls
-from etcdpy.operations.join.decision import Seen, View
+from etcdpy.operations.join.decision import MemberList, Seen
 from etcdpy.operations.join.waiting_port import EMPTY_URLS
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
 
@@ -38,7 +38,7 @@ class _Answer(NamedTuple):
     """The responses of one peer port. `is_healthy` means that `view` was read after a linearizable read."""
 
     report: FoundingReport | None = None
-    view: View | None = None
+    view: MemberList | None = None
     is_healthy: bool = False
 
 
@@ -138,7 +138,7 @@ class Survey:
         if running is None:
             return _Answer(report)
         members = tuple(sorted(running.members, key=lambda member: member.id))
-        return _Answer(report, View(running.cluster_id, members), bool(is_healthy))
+        return _Answer(report, MemberList(running.cluster_id, members), bool(is_healthy))
 
     async def _fetch_report(self, urls: Urls) -> FoundingReport | None:
         headers = {EMPTY_URLS: quote(",".join(self._applicant.client_urls), errors="replace")}
@@ -188,7 +188,7 @@ class Survey:
 
 def _confirmed_views(
     voters: Iterable[Member], answers: Mapping[Urls, _Answer], cluster_ids: set[int]
-) -> dict[int, View]:
+) -> dict[int, MemberList]:
     """Return the healthy voters' member lists, ignoring URLs that now lead to another member or cluster."""
     confirmed = {}
     for voter in voters:

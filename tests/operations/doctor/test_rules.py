@@ -19,15 +19,15 @@ from etcdpy.operations.doctor.observations import (
     Contact,
     Durations,
     Hash,
-    Member,
     Metrics,
     Observations,
     PeerAnswer,
-    Port,
+    SeenMember,
+    TlsPort,
     Volume,
 )
 from etcdpy.operations.doctor.pages import PAGES, page_of
-from etcdpy.operations.doctor.report import Level, Program, report_json
+from etcdpy.operations.doctor.report import Program, Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -42,7 +42,9 @@ def durations(*seconds):
 
 
 def port(days=365, needs_certificate=True):
-    return Port(certificates=(Certificate("CN=etcd", NOW + days * DAY),), needs_certificate=needs_certificate)
+    return TlsPort(
+        certificates=(Certificate("CN=etcd", NOW + days * DAY),), needs_certificate=needs_certificate
+    )
 
 
 def listing(*numbers):
@@ -87,7 +89,7 @@ def member(number, status=None, metrics=None, contact=None, **fields):
         clock=ClockOffset(-0.5, 0.5),
         port=port(),
     )
-    usual = Member(
+    usual = SeenMember(
         id=number, name=f"m{number}", client_urls=(url,), peer_urls=(peer_url,), peer_ports={peer_url: port()}
     )
     return replace(usual, contact=replace(usual_contact, **contact or {}), **fields)
@@ -122,7 +124,11 @@ def trips(*seconds, **flags):
 def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():
     refusing = [member(number, metrics={"foreign_peers": frozenset({3})}) for number in (1, 2)]
     (finding,) = report(*refusing, silent(3, Cause.NO_RESPONSE)).findings
-    assert (finding.code, finding.level, finding.member_ids) == ("different-histories", Level.WARNING, (3,))
+    assert (finding.code, finding.level, finding.member_ids) == (
+        "different-histories",
+        Severity.WARNING,
+        (3,),
+    )
     metrics = {"foreign_peers": frozenset({1, 2}), "has_leader": False}
     cut_off = member(3, status={"leader": 0}, metrics=metrics, contact={"read_s": math.inf})
     assert report(*refusing, cut_off).findings == (finding,)
@@ -130,7 +136,7 @@ def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():
 
 def test_two_histories_that_both_serve_are_a_failure():
     refusing = member(1, metrics={"foreign_peers": frozenset({3})})
-    assert report(refusing, member(2), member(3)).level is Level.FAILING
+    assert report(refusing, member(2), member(3)).level is Severity.FAILING
 
 
 def test_the_remedy_without_a_quorum_says_to_remove_the_force_flag():
@@ -301,7 +307,7 @@ def test_a_split_gets_no_remedy_that_discards_a_side():
     others = [member(one, {"leader": 2}, {"connected_peers": frozenset({2, 3})}) for one in (2, 3)]
     hashed = [replace(one, hash=Hash(9, 2, one.status.leader)) for one in (forced, *others)]
     (finding,) = report(*hashed).findings
-    assert (finding.code, finding.level, finding.member_ids) == ("split-cluster", Level.FAILING, (1,))
+    assert (finding.code, finding.level, finding.member_ids) == ("split-cluster", Severity.FAILING, (1,))
     assert "Save a snapshot of each side" in finding.remedy
 
 
@@ -324,9 +330,9 @@ def test_a_forced_member_is_a_split_also_during_elections_or_without_its_read(fo
 
 def test_an_outdated_list_or_an_election_alone_is_no_split():
     founder = member(1, contact={"listed": listing(1), **NO_READ})
-    assert report(founder, member(2), member(3)).level is Level.WARNING
+    assert report(founder, member(2), member(3)).level is Severity.WARNING
     lagging = member(3, {"leader": 3}, contact={"listed": listing(1, 3), **NO_READ})
-    assert report(member(1), member(2), lagging).level is Level.WARNING
+    assert report(member(1), member(2), lagging).level is Severity.WARNING
     assert codes(member(1), member(2), member(3, {"leader": 3}, contact={"is_steady": False})) == ""
 
 
@@ -380,7 +386,7 @@ def test_the_names_of_containers_need_not_resolve_on_the_host():
         return replace(member(number), contact=contact, peer_urls=(f"https://m{number}:2380",))
 
     found = report(member(1), hidden(2), hidden(3))
-    assert (found.level, found.failures_survived) == (Level.HEALTHY, None)
+    assert (found.level, found.failures_survived) == (Severity.HEALTHY, None)
     assert {one.member for one in found.unchecked} >= {"m2", "m3"}
     assert report(member(1), member(2), hidden(3)).failures_survived == 1
 
@@ -432,7 +438,7 @@ def archiving(number, age_s=0.0, changes=None, **backup):
 
 def test_the_best_informed_member_tells_the_age_of_the_backup():
     found = report(archiving(1, 3.2, is_uploader=True), archiving(2, 90), member(3))
-    assert (found.level, report_json(found)["unarchived_age_seconds"]) == (Level.HEALTHY, 3)
+    assert (found.level, report_json(found)["unarchived_age_seconds"]) == (Severity.HEALTHY, 3)
     assert "not archived is 3s old." in report_text(found, has_borders=False)
     assert found.notes[0].endswith("Uploads come from m1.")
     (note,) = report(archiving(1)).notes
@@ -505,7 +511,7 @@ def test_members_without_a_quorum():
     assert codes(*(member(number, contact=NO_READ) for number in (1, 2, 3))) == "no-leader"
     alone = member(1, contact=NO_READ, metrics={"connected_peers": frozenset()})
     found = report(alone, silent(2, Cause.CLOSED_PORT), silent(3, Cause.NO_ROUTE))
-    assert (found.level, found.title) == (Level.FAILING, "The cluster has no quorum")
+    assert (found.level, found.title) == (Severity.FAILING, "The cluster has no quorum")
     assert found.findings[0].text == "The cluster cannot write until 1 more member runs."
 
 

@@ -13,12 +13,12 @@ from etcdpy.operations.join.decision import (
     Adopt,
     Applicant,
     Dial,
+    DiskUse,
     Found,
+    MemberList,
     Refuse,
     Remove,
     Seen,
-    Space,
-    View,
     Wait,
     decide,
 )
@@ -48,7 +48,7 @@ def dials(*callers):
 
 def running(*members, healthy=(2, 3), **changes):
     """Return what member 1 sees of a cluster whose healthy members look for it."""
-    view = View(CLUSTER, members)
+    view = MemberList(CLUSTER, members)
     return replace(
         Seen(views=(view,), confirmed=dict.fromkeys(healthy, view), dials=dials(*healthy)), **changes
     )
@@ -63,7 +63,7 @@ JOINER = Applicant("m1", M1.peer_urls)
 FOUNDER = replace(JOINER, founding=Cluster(CLUSTER, (M1, M2, M3), M1))
 EMPTY_2, EMPTY_3 = report(Stage.EMPTY, 2), report(Stage.EMPTY, 3)
 LEARNER = member(9, is_learner=True)
-OTHER_LIST = View(CLUSTER, (M2, M3))
+OTHER_LIST = MemberList(CLUSTER, (M2, M3))
 
 CASES = {
     "all founders are empty": (founders(EMPTY_2, EMPTY_3), Found, ""),
@@ -86,13 +86,13 @@ CASES = {
     ),
     "it may still call": (founders(EMPTY_2, EMPTY_3, has_listened=False), Wait, "may still call"),
     "wrong credentials": (Seen(failure="refused", is_denied=True), Refuse, "refused"),
-    "two clusters": (Seen(views=(OTHER_LIST, View(7, (M2,)))), Refuse, "different clusters: 7 and c1"),
+    "two clusters": (Seen(views=(OTHER_LIST, MemberList(7, (M2,)))), Refuse, "different clusters: 7 and c1"),
     "a change under way": (
-        running(M1, M2, M3, confirmed={2: OTHER_LIST, 3: View(CLUSTER, (M1, M2, M3))}),
+        running(M1, M2, M3, confirmed={2: OTHER_LIST, 3: MemberList(CLUSTER, (M1, M2, M3))}),
         Wait,
         "different lists",
     ),
-    "a stale list is ignored": (running(M2, M3, views=(View(CLUSTER, (M1, M2, M3)),)), Add, ""),
+    "a stale list is ignored": (running(M2, M3, views=(MemberList(CLUSTER, (M1, M2, M3)),)), Add, ""),
     "no quorum": (running(M1, M2, M3, healthy=()), Wait, "has no quorum"),
     "a new member": (running(M2, M3), Add, ""),
     "the learner's place is taken": (running(M2, M3, LEARNER), Wait, "learners: m9"),
@@ -143,14 +143,14 @@ def test_case(seen, kind, text):
 @pytest.mark.parametrize(
     ("quota", "space", "fits"),
     [
-        (1100, [Space(1000, 5000)], True),
-        (1099, [Space(1000, 5000)], False),
-        (900, [Space(10, 5000), Space(1000, 5000)], False),
-        (900, [Space(1000, -1)], False),
-        (900, [Space(1000)], False),  # etcd 3.5 reports no quota
-        (900, [Space(1000, 900), Space(1000, 5000)], False),
-        (900, [Space(1000, 900), Space(1000)], True),  # a full cluster can still be repaired
-        (-1, [Space(1000, 5000)], True),
+        (1100, [DiskUse(1000, 5000)], True),
+        (1099, [DiskUse(1000, 5000)], False),
+        (900, [DiskUse(10, 5000), DiskUse(1000, 5000)], False),
+        (900, [DiskUse(1000, -1)], False),
+        (900, [DiskUse(1000)], False),  # etcd 3.5 reports no quota
+        (900, [DiskUse(1000, 900), DiskUse(1000, 5000)], False),
+        (900, [DiskUse(1000, 900), DiskUse(1000)], True),  # a full cluster can still be repaired
+        (-1, [DiskUse(1000, 5000)], True),
     ],
 )
 def test_quota_must_hold_the_data(members, change, quota, space, fits):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, Level, MemberRow, Report, Unchecked
+from etcdpy.operations.doctor.report import Finding, MemberRow, Report, Severity, Unchecked
 from etcdpy.operations.doctor.rules import (
     availability,
     backup,
@@ -21,10 +21,10 @@ from etcdpy.operations.doctor.rules import (
     timing,
     volumes,
 )
-from etcdpy.operations.doctor.rules.quorum import Quorum, State, find_quorum, state_of
+from etcdpy.operations.doctor.rules.quorum import MemberState, Quorum, find_quorum, state_of
 
 if TYPE_CHECKING:
-    from etcdpy.operations.doctor.observations import Member, Observations
+    from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 __all__ = ["judge"]
 
@@ -79,11 +79,11 @@ def judge(seen: Observations) -> Report:
     results = list(dict.fromkeys(result for rule in RULES for result in rule(seen)))
     findings = sorted((one for one in results if isinstance(one, Finding)), key=lambda one: -one.level)
     quorum = find_quorum(seen)
-    level = findings[0].level if findings else Level.HEALTHY
+    level = findings[0].level if findings else Severity.HEALTHY
     return Report(
         level=level,
         title=_title(findings, seen),
-        summary=_summary(seen, quorum, is_failing=level is Level.FAILING),
+        summary=_summary(seen, quorum, is_failing=level is Severity.FAILING),
         failures_survived=quorum.survives,
         endpoints=_working_endpoints(seen),
         notes=tuple(backup.describe_backup(seen)),
@@ -95,7 +95,9 @@ def judge(seen: Observations) -> Report:
 
 
 def _working_endpoints(seen: Observations) -> tuple[str, ...]:
-    working = {one.id for one in seen.members if not one.is_learner and state_of(one, seen) is State.WORKS}
+    working = {
+        one.id for one in seen.members if not one.is_learner and state_of(one, seen) is MemberState.WORKS
+    }
     own = [one for one in seen.endpoints if one.status and one.status.header.cluster_id == seen.cluster_id]
     urls = [one.url for one in own if one.member_id in working]
     found = [one.contact.url for one in seen.members if one.contact and one.id in working]
@@ -107,7 +109,7 @@ def _title(findings: list[Finding], seen: Observations) -> str:
         return "Nothing was found, but not all members were examined"
     if not findings:
         return "The cluster is healthy"
-    if findings[0].level is Level.WARNING:
+    if findings[0].level is Severity.WARNING:
         return "The cluster needs attention"
     return _FAILING_TITLES.get(findings[0].code, "The cluster cannot be examined")
 
@@ -130,7 +132,7 @@ def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
     return " ".join(sentences)
 
 
-def _row(member: Member, quorum: Quorum) -> MemberRow:
+def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
     status, metrics = member.status, member.metrics
     role = "learner" if member.is_learner else "leader" if member.id == quorum.leader_id else "voter"
     program = "" if metrics is None else "etcdpy, API " if metrics.is_etcdpy else "etcd "

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
-from etcdpy.operations.doctor.rules.quorum import State, find_quorum, state_of
+from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 
 def check_endpoints(seen: Observations) -> Iterator[Finding]:
     """Report a failed login, and failed endpoints that are not already reported as members."""
-    level = Level.FAILING if all(contact.failure for contact in seen.endpoints) else Level.WARNING
+    level = Severity.FAILING if all(contact.failure for contact in seen.endpoints) else Severity.WARNING
     of_members = [member.contact for member in seen.members]
     for contact in seen.endpoints:
         if (failure := contact.failure) is not None and contact not in of_members:
             yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", failure.remedy)
     if (failure := seen.login_failure) is not None:
-        yield Finding(Level.FAILING, failure.cause, f"No access: {failure.text}.", failure.remedy)
+        yield Finding(Severity.FAILING, failure.cause, f"No access: {failure.text}.", failure.remedy)
 
 
 def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -38,7 +38,7 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
         yield _without_quorum(quorum.spare, seen)
     elif (quorum.is_confirmed is None or seen.member_list_problem) and seen.login_failure is None:
         yield Finding(
-            Level.WARNING if any(contact.status for contact in seen.endpoints) else Level.FAILING,
+            Severity.WARNING if any(contact.status for contact in seen.endpoints) else Severity.FAILING,
             "not-examined",
             f"The quorum was not examined: {seen.member_list_problem or 'no member has confirmed a read'}.",
             "Pass the client URL of a voting member, not that of a learner or a gRPC proxy, and a user with "
@@ -46,7 +46,7 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
         )
     if quorum.spare is not None and quorum.voters % 2 == 0:
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "even-size",
             f"{quorum.voters} voting members survive no more failures than {quorum.voters - 1}.",
             "Make their number odd: add a member with --join, or remove one. Removal is permanent, so remove "
@@ -56,12 +56,16 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 def _without_quorum(spare: int | None, seen: Observations) -> Finding:
     # A waiting member that is connected to its peers has its data and can vote.
-    waiting = [one for one in seen.members if state_of(one, seen) is State.WAITING and not one.is_learner]
+    waiting = [
+        one for one in seen.members if state_of(one, seen) is MemberState.WAITING and not one.is_learner
+    ]
     if spare is not None:
         spare += sum(not is_isolated(one, seen) for one in waiting)
     if spare is not None and spare >= 0:
         text = "A majority of the members runs, but has no leader that confirms reads and writes."
-        return Finding(Level.FAILING, "no-leader", text, f"Check {PEER_NETWORK}. The logs have the errors.")
+        return Finding(
+            Severity.FAILING, "no-leader", text, f"Check {PEER_NETWORK}. The logs have the errors."
+        )
     if spare is None:
         text = "The members at the endpoints have no quorum, so they can neither write nor log a user in."
     else:
@@ -74,7 +78,7 @@ def _without_quorum(spare: int | None, seen: Observations) -> Finding:
         "once with --force-new-cluster, then remove the flag and restart it. Its last writes can be missing, "
         "and members that still run elsewhere become a second cluster."
     )
-    return Finding(Level.FAILING, "no-quorum", text, remedy)
+    return Finding(Severity.FAILING, "no-quorum", text, remedy)
 
 
 def check_versions(seen: Observations) -> Iterator[Finding]:
@@ -88,7 +92,7 @@ def check_versions(seen: Observations) -> Iterator[Finding]:
             f"{version} on {', '.join(names)}" for version, names in sorted(by_version.items())
         )
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "mixed-versions",
             f"The members have different versions: {groups}.",
             "Finish the upgrade, one member at a time. Until then the cluster has the oldest one's features.",

@@ -6,13 +6,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.durations import duration_text, parse_duration
-from etcdpy.operations.doctor.report import Finding, Level
-from etcdpy.operations.doctor.rules.quorum import State, state_of
+from etcdpy.operations.doctor.report import Finding, Severity
+from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.observations import Backup, Member, Observations
+    from etcdpy.operations.doctor.observations import Backup, Observations, SeenMember
 
 # The threshold of the alert EtcdBackupLags. By then another member has replaced a failed uploader.
 UNARCHIVED_AGE_S_MAX: Final = 60
@@ -35,7 +35,7 @@ LOST_FLAGS: Final = {
 }
 
 
-def is_backup_learner(member: Member, seen: Observations) -> bool:
+def is_backup_learner(member: SeenMember, seen: Observations) -> bool:
     """Return whether a member is a learner that runs the backup while no voter does.
 
     If its metrics are missing, a name that contains "backup" is taken as evidence.
@@ -57,7 +57,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
     if age_s is not None and age_s > min(_age_limit_s(member) for member, _ in current):
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "backup-lags",
             f"The changes of the last {duration_text(age_s)} are not in the backup.",
             "Check the store of --backup-url: its network, its free space and the credentials. The log line "
@@ -65,9 +65,11 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             tuple(member.id for member, _ in current),
         )
     archivers = [one for one in seen.members if one.backup or is_backup_learner(one, seen)]
-    if archivers and not any(state_of(one, seen) in (State.WORKS, State.UNREACHABLE) for one in archivers):
+    if archivers and not any(
+        state_of(one, seen) in (MemberState.WORKS, MemberState.UNREACHABLE) for one in archivers
+    ):
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "backup-stopped",
             f"New changes are not archived, because they do not reach {_labels(archivers)}.",
             "Bring the member back. The archive then continues, with a gap if the outage was long.",
@@ -77,7 +79,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
         closed_at = None if member.backup is None else member.backup.gap_closed_at
         if closed_at is not None and seen.now - closed_at < GAP_REPORTED_S:
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "backup-gap",
                 f"Within the last day, {member.label} has closed a gap in the backup.",
                 "Moments in a gap cannot be restored; all others can. `etcdpyutl backup list URL` shows the "
@@ -86,7 +88,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             )
         if member.backup is not None and member.backup.pruning_failures > PRUNING_FAILURES_MAX:
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "backup-not-pruned",
                 f"{member.label} keeps failing to remove old files of the backup, so the archive grows.",
                 "The log line `backup failed` has the error. Check that the credentials may delete files, "
@@ -124,7 +126,7 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
     backups = [(member, member.backup) for member in seen.members if member.backup is not None]
     if damaged := [member for member, backup in backups if backup.is_damaged]:
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "backup-damaged",
             f"A file of the backup is missing or damaged (found by {_labels(damaged)}), so the newest state "
             "may not be restorable.",
@@ -136,7 +138,7 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
         one for one, backup in backups if _is_younger(backup.damage_found_at, GAP_REPORTED_S, seen)
     ]:
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "backup-lost-files",
             f"Within the last day, files of the backup or the whole archive were missing or damaged "
             f"(reported by {_labels(found)}). Earlier moments may be lost.",
@@ -147,7 +149,7 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
     checked_at = max((backup.checked_at or 0 for _, backup in backups), default=0)
     if checked_at and not _is_younger(checked_at, UNCHECKED_S_MAX, seen):
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "backup-unchecked",
             f"No member has been able to check the backup for {duration_text(round(seen.now - checked_at))}.",
             "Check the store of --backup-url. The log line `backup failed` has the error, unless it hangs.",
@@ -160,7 +162,7 @@ def _check_flags(seen: Observations) -> Iterator[Finding]:
         for member in seen.members:
             if member.metrics is not None and flag in member.metrics.lost_backup_flags:
                 yield Finding(
-                    Level.WARNING,
+                    Severity.WARNING,
                     "backup-protection-lost",
                     f"--{flag} of {member.label} was forgotten or is empty, so {consequence}.",
                     f"Set --{flag} again, or {confirmation} if that is intended. Restart members one by one.",
@@ -184,7 +186,7 @@ def _describe_checks(backups: list[Backup], now: float) -> str:
     return f"The sizes of its newest files were checked {ago(checked_at)}, their contents {contents}."
 
 
-def _age_limit_s(member: Member) -> float:
+def _age_limit_s(member: SeenMember) -> float:
     interval_s = 0.0
     if member.metrics is not None:
         with suppress(ValueError):
@@ -192,14 +194,15 @@ def _age_limit_s(member: Member) -> float:
     return max(UNARCHIVED_AGE_S_MAX, UNARCHIVED_INTERVALS_MAX * interval_s)
 
 
-def _current_backups(seen: Observations) -> list[tuple[Member, Backup]]:
+def _current_backups(seen: Observations) -> list[tuple[SeenMember, Backup]]:
     """Return the members with a backup that are up to date. A lagging member would report no backlog."""
     return [
         (member, member.backup)
         for member in seen.members
-        if member.backup is not None and state_of(member, seen) in (State.WORKS, State.UNREACHABLE)
+        if member.backup is not None
+        and state_of(member, seen) in (MemberState.WORKS, MemberState.UNREACHABLE)
     ]
 
 
-def _labels(members: list[Member]) -> str:
+def _labels(members: list[SeenMember]) -> str:
     return ", ".join(member.label for member in members)

@@ -7,9 +7,9 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.observations import Hash
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.identity import refused_members
-from etcdpy.operations.doctor.rules.quorum import State, state_of
+from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.operations.doctor.rules.timing import DAY_S
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
 from etcdpy.proto.sizes import human_bytes
@@ -18,7 +18,7 @@ from etcdpy.state.usage.advice import FULL_SHARE, LONG_TIMEOUT
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from etcdpy.operations.doctor.observations import Member, Observations
+    from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 # The whitespace in etcd's alarm messages varies.
 _ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")
@@ -48,7 +48,7 @@ def check_alarms(seen: Observations) -> Iterator[Finding]:
         else:
             text = f"{label} has different data from the rest (alarm CORRUPT). The cluster refuses to write."
             remedy = f"{_REPLACE} Only when `doctor --hash` finds no difference: etcdpyctl alarm disarm"
-        yield Finding(Level.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
+        yield Finding(Severity.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
 
 
 def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -58,9 +58,9 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
     # Skip stray and rejected members. They have their own findings, whose remedies preserve their writes.
     refused = refused_members(seen)
     members = [
-        one for one in seen.members if one.id not in refused and state_of(one, seen) is not State.STRAY
+        one for one in seen.members if one.id not in refused and state_of(one, seen) is not MemberState.STRAY
     ]
-    groups: defaultdict[tuple[int, int], defaultdict[int, list[Member]]]
+    groups: defaultdict[tuple[int, int], defaultdict[int, list[SeenMember]]]
     groups = defaultdict(lambda: defaultdict(list))
     problems = []
     for member in members:
@@ -72,7 +72,7 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
         problems.append("Not all hashes were compared: the members were at different revisions.")
     for text in problems:
         remedy = "Try again as a user with the role root. A large database needs a longer --command-timeout."
-        yield Finding(Level.WARNING, "hash-not-compared", text, remedy)
+        yield Finding(Severity.WARNING, "hash-not-compared", text, remedy)
     differences = [
         _different_data(f"The keys differ at revision {revision}", by_value)
         for (revision, _), by_value in groups.items()
@@ -81,9 +81,9 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
     yield from differences or _compare_revisions(members)
 
 
-def _compare_revisions(members: list[Member]) -> Iterator[Finding]:
+def _compare_revisions(members: list[SeenMember]) -> Iterator[Finding]:
     """Compare the revisions of members that stayed at the same applied index during the examination."""
-    groups: defaultdict[int, defaultdict[int, list[Member]]] = defaultdict(lambda: defaultdict(list))
+    groups: defaultdict[int, defaultdict[int, list[SeenMember]]] = defaultdict(lambda: defaultdict(list))
     for member in members:
         contact, status = member.contact, member.status
         if contact is not None and status is not None and contact.is_confirmed:
@@ -95,12 +95,12 @@ def _compare_revisions(members: list[Member]) -> Iterator[Finding]:
             yield _different_data("The revisions differ after the same entries", by_revision)
 
 
-def _different_data(text: str, by_value: Mapping[int, list[Member]]) -> Finding:
+def _different_data(text: str, by_value: Mapping[int, list[SeenMember]]) -> Finding:
     sides = sorted(by_value.values(), key=len, reverse=True)
     names = " against ".join(", ".join(member.label for member in side) for side in sides)
     has_majority = len(sides[0]) > len(sides[1])
     suspects = tuple(member.id for side in sides[has_majority:] for member in side)
-    return Finding(Level.FAILING, "different-data", f"{text}: {names}.", _REPLACE, suspects)
+    return Finding(Severity.FAILING, "different-data", f"{text}: {names}.", _REPLACE, suspects)
 
 
 def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -114,7 +114,7 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
         elif 0 < FULL_SHARE * quota <= size:
             text = f"{member.label} has filled {size / quota:.0%} of its quota of {human_bytes(quota)}."
             remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes everywhere."
-            yield Finding(Level.WARNING, "quota", text, remedy, (member.id,))
+            yield Finding(Severity.WARNING, "quota", text, remedy, (member.id,))
     fragmented = [member for member in seen.members if _is_fragmented(member)]
     urls = tuple(one.contact.url for one in fragmented if one.contact and not one.is_learner)
     for member in fragmented:
@@ -127,17 +127,17 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
         )
         if member.is_learner:
             remedy = "Learners refuse `defrag`. Stop it, and run `etcdpyutl defrag` on its data directory."
-        yield Finding(Level.WARNING, "fragmented", text, remedy, (member.id,), endpoints=urls)
+        yield Finding(Severity.WARNING, "fragmented", text, remedy, (member.id,), endpoints=urls)
 
 
-def _is_fragmented(member: Member) -> bool:
+def _is_fragmented(member: SeenMember) -> bool:
     if member.status is None:
         return False
     free = member.status.dbSize - member.status.dbSizeInUse
     return 2 * free >= member.status.dbSize and free >= _least_bytes(member, FREE_BYTES_MIN)
 
 
-def _least_bytes(member: Member, usual: int) -> int:
+def _least_bytes(member: SeenMember, usual: int) -> int:
     quota = quota_bytes(member)
     return min(usual, quota // 10) if quota > 0 else usual
 
@@ -164,7 +164,7 @@ def check_history(seen: Observations) -> Iterator[Finding]:
             when = "never been compacted"
         if is_due:
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "never-compacted",
                 f"The history has {when}: {revisions:,} revisions for {metrics.keys:,} keys.",
                 "Restart the members one at a time with --auto-compaction-retention=1h, or as long as "

@@ -6,9 +6,9 @@ from collections import defaultdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.quorum import (
-    State,
+    MemberState,
     find_quorum,
     find_sides,
     other_cluster_of,
@@ -36,7 +36,9 @@ def refused_members(seen: Observations) -> set[int]:
 
     Without a quorum, every member that responds counts as working.
     """
-    working = [one.metrics for one in seen.members if one.metrics and state_of(one, seen) is State.WORKS]
+    working = [
+        one.metrics for one in seen.members if one.metrics and state_of(one, seen) is MemberState.WORKS
+    ]
     refused = {member_id for metrics in working for member_id in metrics.foreign_peers}
     histories = {metrics.history_id for metrics in working} - {0}
     # Also compare the ids directly: members that are not connected cannot have noticed a mismatch.
@@ -62,7 +64,7 @@ def check_clusters(seen: Observations) -> Iterator[Finding]:
         f"other lacks. Stop the clients, and save a snapshot of each side that responds. {_KEEP_ONE}"
     )
     yield Finding(
-        Level.FAILING,
+        Severity.FAILING,
         "different-clusters",
         f"The endpoints belong to different clusters: {groups}. Only {seen.cluster_id:x} was examined.",
         remedy if strays else f"If an endpoint is wrong, correct it. Otherwise: {remedy}",
@@ -79,7 +81,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
             for side in sides
         )
         yield Finding(
-            Level.FAILING,
+            Severity.FAILING,
             "split-cluster",
             f"The cluster has {len(sides)} leaders, and each accepts writes: {groups}.",
             "Stop the clients, and do not reconnect the sides: each has writes that the other lacks. Save a "
@@ -95,7 +97,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
         if len(lists) > 1:
             parts = sorted(lists.values(), key=len, reverse=True)
             yield Finding(
-                Level.FAILING,
+                Severity.FAILING,
                 "different-members",
                 f"The member lists differ: {' against '.join(_names(part, seen) for part in parts)}.",
                 "Save a snapshot, and compare `member list` at each member. Add and remove nothing until you "
@@ -112,7 +114,7 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
     for one, other in combinations(contacts, 2):
         if one.member_id == other.member_id and _are_two_processes(one, other):
             yield Finding(
-                Level.FAILING,
+                Severity.FAILING,
                 "duplicate-member",
                 f"Two processes run as {_label(one.member_id, seen)}: at {one.url} and at {other.url}.",
                 "One runs on a copy of the data directory. Stop the clients, and save a snapshot of both. "
@@ -123,7 +125,7 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
     for contact in contacts if sides and not seen.member_list_problem else ():
         if contact.member_id not in ids and not any(contact in side for side in sides[1:]):
             yield Finding(
-                Level.FAILING,
+                Severity.FAILING,
                 "removed-member",
                 f"{contact.url} runs as member {contact.member_id:x}, which the cluster no longer lists.",
                 "Stop it, and take it out of the clients' endpoints. Keep its data directory: after "
@@ -158,7 +160,7 @@ def check_histories(seen: Observations) -> Iterator[Finding]:
         return
     is_serving = any(one.metrics and one.metrics.has_leader for one in refused)
     yield Finding(
-        Level.WARNING if find_quorum(seen).is_confirmed and not is_serving else Level.FAILING,
+        Severity.WARNING if find_quorum(seen).is_confirmed and not is_serving else Severity.FAILING,
         "different-histories",
         f"Other members refuse {', '.join(one.label for one in refused)}: their data is from different "
         "clusters that were bootstrapped or restored with the same flags.",
@@ -172,7 +174,7 @@ def check_force_flag(seen: Observations) -> Iterator[Finding]:
     for member in seen.members if len(seen.members) > 1 else ():
         if member.metrics and member.metrics.flags.get("force-new-cluster", "").lower() in _TRUE:
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "force-flag",
                 f"{member.label} still runs with --force-new-cluster. Its next start with the flag can "
                 "remove the other members and discard their newer writes.",

@@ -14,25 +14,25 @@ from etcdpy.operations.doctor.rules.volumes import can_replace_full_member
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.operations.doctor.observations import Member, Observations
+    from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 PEER_NETWORK: Final = "the network, the firewall and the certificates between the peer ports"
 # The failures that nine members survive. This limit bounds the number of combinations to try.
 FAILURES_MAX: Final = 4
 
 
-def dials(one: Member, other: Member) -> bool | None:
+def dials(one: SeenMember, other: SeenMember) -> bool | None:
     """Return whether `one` reaches the peer port of `other`; None if `one` sent no metrics."""
     if other.has_foreign_peer_url:
         return False
     return None if one.metrics is None else other.id in one.metrics.connected_peers
 
 
-def _follows(one: Member, other: Member) -> bool:
+def _follows(one: SeenMember, other: SeenMember) -> bool:
     return one.contact is not None and one.contact.is_confirmed and one.contact.view.leader_id == other.id
 
 
-def is_linked(one: Member, other: Member) -> bool | None:
+def is_linked(one: SeenMember, other: SeenMember) -> bool | None:
     """Return whether two members exchange raft messages; None if missing metrics leave that unknown."""
     both = (dials(one, other), dials(other, one))
     if any(both) or _follows(one, other) or _follows(other, one):
@@ -40,14 +40,14 @@ def is_linked(one: Member, other: Member) -> bool | None:
     return None if None in both else False
 
 
-def is_isolated(member: Member, seen: Observations) -> bool:
+def is_isolated(member: SeenMember, seen: Observations) -> bool:
     """Return whether a member has no link to any other member. False if no other member sent metrics."""
     others = [one for one in seen.members if one is not member]
     return any(one.metrics for one in others) and not any(is_linked(member, one) for one in others)
 
 
 def failures_survived(
-    voters: Sequence[Member], full: Sequence[Member], leader_id: int, majority: int
+    voters: Sequence[SeenMember], full: Sequence[SeenMember], leader_id: int, majority: int
 ) -> int | None:
     """Return how many voters may fail, in any combination; None if that depends on an unknown link.
 
@@ -78,7 +78,7 @@ def failures_survived(
     return survived(if_unknown=False) or (None if survived(if_unknown=True) else 0)
 
 
-def _raises_alarm(full: Member, running: Sequence[Member], majority: int) -> bool:
+def _raises_alarm(full: SeenMember, running: Sequence[SeenMember], majority: int) -> bool:
     """Return whether a member with a full volume raises NOSPACE because the quorum seems to need it.
 
     The member decides by its own connections, so it does that even if the running voters have a quorum.

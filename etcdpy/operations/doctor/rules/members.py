@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.causes import Cause
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
-from etcdpy.operations.doctor.rules.quorum import State, entries_behind, find_quorum, state_of
+from etcdpy.operations.doctor.rules.quorum import MemberState, entries_behind, find_quorum, state_of
 from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
 from etcdpy.state.cluster.urls import BadUrl, Url
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.operations.doctor.causes import Failure
-    from etcdpy.operations.doctor.observations import Member, Observations
+    from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 _ALL_CHECKS: Final = "the data, volume, flags and version"
 _START: Final = "Read the end of its log, and start it with its data directory."
@@ -37,32 +37,32 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
     refused = refused_members(seen)
     for member in seen.members:
         state, contact = state_of(member, seen), member.contact
-        if member.id in refused or state is State.STRAY:
+        if member.id in refused or state is MemberState.STRAY:
             continue  # the rules in `identity` report this member
-        if state is State.WAITING:
+        if state is MemberState.WAITING:
             yield _waiting(member, seen)
         elif contact is None:
             if not member.is_learner:
                 yield _unstarted(member, seen)
         elif contact.failure is not None:
-            without_connection = _down if state is State.DOWN else _unreachable
+            without_connection = _down if state is MemberState.DOWN else _unreachable
             yield without_connection(member, contact.url, contact.failure, seen)
-        elif state is State.CUT_OFF:
+        elif state is MemberState.CUT_OFF:
             text = "responds to clients, but has no contact with the leader."
             remedy = f"Check {PEER_NETWORK}. Its log has the errors. Do not force a new cluster."
             yield _warning(member, "cut-off-member", text, remedy)
-        elif state is State.LAGS:
+        elif state is MemberState.LAGS:
             behind = entries_behind(member, seen) or seen.committed_before - contact.applied_before
             remedy = "Wait if it has just started. Otherwise check its disk, CPU and network."
             yield _warning(member, "lagging-member", f"is {behind:,} entries behind.", remedy)
-        elif state is State.UNREACHABLE:
+        elif state is MemberState.UNREACHABLE:
             remedy = "Pass its URL in --endpoints, and a user with the role root."
             yield _warning(member, "not-examined", f"was not examined: {contact.refusal}.", remedy)
         if contact is not None and contact.failure is None and contact.status is None:
             yield Unchecked("alarms, size, history and version", contact.refusal, member.label)
 
 
-def _waiting(member: Member, seen: Observations) -> Finding:
+def _waiting(member: SeenMember, seen: Observations) -> Finding:
     if member.peer_answer is not None and member.peer_answer.is_empty:
         text = "runs without data, and waits to join."
         remedy = (
@@ -77,10 +77,10 @@ def _waiting(member: Member, seen: Observations) -> Finding:
         remedy = f"Leave it running: its log says what it waits for. If that lasts, check {PEER_NETWORK}."
     failure = member.contact.failure if member.contact else None
     cause = failure.cause if failure else ""
-    return Finding(Level.WARNING, "waiting-member", f"{member.label} {text}", remedy, (member.id,), cause)
+    return Finding(Severity.WARNING, "waiting-member", f"{member.label} {text}", remedy, (member.id,), cause)
 
 
-def _unstarted(member: Member, seen: Observations) -> Finding:
+def _unstarted(member: SeenMember, seen: Observations) -> Finding:
     # Without one of these flags, the member would bootstrap a cluster of its own.
     start = "Start it with that peer URL, and with --join or --initial-cluster-state=existing."
     if find_quorum(seen).is_confirmed:
@@ -91,7 +91,7 @@ def _unstarted(member: Member, seen: Observations) -> Finding:
     return _warning(member, "unstarted-member", text, remedy)
 
 
-def _down(member: Member, url: str, failure: Failure, seen: Observations) -> Finding:
+def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) -> Finding:
     # Without a quorum, the members that respond may be the ones that are cut off.
     is_certain = any(one.metrics for one in seen.members) and (
         find_quorum(seen).is_confirmed or failure.cause is Cause.CLOSED_PORT
@@ -105,10 +105,10 @@ def _down(member: Member, url: str, failure: Failure, seen: Observations) -> Fin
         remedy += (
             " Only if its data is lost, not just unmounted, start it with an empty directory and --join."
         )
-    return Finding(Level.WARNING, "dead-member", text, remedy, (member.id,), failure.cause)
+    return Finding(Severity.WARNING, "dead-member", text, remedy, (member.id,), failure.cause)
 
 
-def _unreachable(member: Member, url: str, failure: Failure, seen: Observations) -> Finding | Unchecked:
+def _unreachable(member: SeenMember, url: str, failure: Failure, seen: Observations) -> Finding | Unchecked:
     if failure.cause is Cause.UNKNOWN_NAME and _is_peer_host(url, member):
         reason = "only the members resolve the name, as in a network of containers; add the published address"
         return Unchecked(_ALL_CHECKS, f"{reason} to --endpoints", member.label)
@@ -117,10 +117,10 @@ def _unreachable(member: Member, url: str, failure: Failure, seen: Observations)
         remedy = "Wait if it has just started. Otherwise check its --advertise-client-urls and the firewall."
     remedy += " If it has another address from here, add that to --endpoints."
     text = f"{member.label} runs, but {url} fails: {failure.text}."
-    return Finding(Level.WARNING, "unreachable-member", text, remedy, (member.id,), failure.cause)
+    return Finding(Severity.WARNING, "unreachable-member", text, remedy, (member.id,), failure.cause)
 
 
-def _is_peer_host(url: str, member: Member) -> bool:
+def _is_peer_host(url: str, member: SeenMember) -> bool:
     """Return whether a client URL has the same host as a peer URL, so that the peers can resolve it."""
     try:
         return Url.parse(url).host in {Url.parse(one).host for one in member.peer_urls}
@@ -136,22 +136,22 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
         state = state_of(member, seen)
         if not find_quorum(seen).is_confirmed:
             text, remedy = "is a learner.", "Without a quorum it can be neither promoted nor removed."
-        elif state is State.WORKS and _can_vote(member, seen):
+        elif state is MemberState.WORKS and _can_vote(member, seen):
             text = "is a learner that has caught up, but does not vote."
             remedy = f"Promote it: etcdpyctl member promote {member.id:x}"
         else:
-            what = {State.UNSTARTED: "has never started", State.UNREACHABLE: "was not examined"}
+            what = {MemberState.UNSTARTED: "has never started", MemberState.UNREACHABLE: "was not examined"}
             text = f"is a learner that {what.get(state, 'has a problem')}."
             remove = f"etcdpyctl member remove {member.id:x}"
             remedy = f"Promote it only when it works and has caught up. If it is not needed: {remove}"
         yield _warning(member, "learner", text, remedy)
 
 
-def _can_vote(learner: Member, seen: Observations) -> bool:
+def _can_vote(learner: SeenMember, seen: Observations) -> bool:
     """Return whether a learner is connected and has enough space for the data."""
     size = max(one.status.dbSize for one in seen.members if one.status)
     return not (is_isolated(learner, seen) or has_full_volume(learner) or 0 < quota_bytes(learner) <= size)
 
 
-def _warning(member: Member, code: str, text: str, remedy: str) -> Finding:
-    return Finding(Level.WARNING, code, f"{member.label} {text}", remedy, (member.id,))
+def _warning(member: SeenMember, code: str, text: str, remedy: str) -> Finding:
+    return Finding(Severity.WARNING, code, f"{member.label} {text}", remedy, (member.id,))

@@ -6,16 +6,16 @@ import shlex
 from itertools import combinations
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, dials, is_isolated
-from etcdpy.operations.doctor.rules.quorum import State, state_of
+from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.observations import Member, Observations
+    from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 
 def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -25,7 +25,7 @@ def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
     connected = [
         one
         for one in seen.members
-        if not (is_isolated(one, seen) or one.id in refused or state_of(one, seen) is State.STRAY)
+        if not (is_isolated(one, seen) or one.id in refused or state_of(one, seen) is MemberState.STRAY)
     ]
     members = [one for one in connected if one.metrics]
     undialled = [
@@ -39,14 +39,14 @@ def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
         if any(other not in undialled for _, other in failing):
             text = " ".join(f"{a.label} cannot connect to {b.label} at {_urls(b)}." for a, b in failing)
             remedy = f"Check {PEER_NETWORK}. The logs have the errors. Stop no member meanwhile."
-            yield Finding(Level.WARNING, "broken-link", text, remedy, (pair[0].id, pair[1].id))
+            yield Finding(Severity.WARNING, "broken-link", text, remedy, (pair[0].id, pair[1].id))
     silent = [one for one in connected if not one.metrics]
     if len(silent) > 1:
         names = ", ".join(one.label for one in silent)
         yield Unchecked(f"the connections between {names}", "their metrics were not read")
 
 
-def _wrong_peer_url(member: Member) -> Finding:
+def _wrong_peer_url(member: SeenMember) -> Finding:
     assert member.metrics is not None
     listening = member.metrics.flags.get("listen-peer-urls")
     text = f"No member can connect to {member.label} at its peer URL {_urls(member)}"
@@ -58,10 +58,10 @@ def _wrong_peer_url(member: Member) -> Finding:
         remedy += f": etcdpyctl member update {member.id:x} --peer-urls={shlex.quote(advertised)}"
     else:
         remedy += f"Otherwise set the right one with `member update {member.id:x} --peer-urls=URL`."
-    return Finding(Level.WARNING, "wrong-peer-url", text, remedy, (member.id,))
+    return Finding(Severity.WARNING, "wrong-peer-url", text, remedy, (member.id,))
 
 
-def _other_advertised_urls(member: Member) -> str:
+def _other_advertised_urls(member: SeenMember) -> str:
     """Return `--initial-advertise-peer-urls` if it differs from both the registered URLs and the default."""
     assert member.metrics is not None
     try:
@@ -71,5 +71,5 @@ def _other_advertised_urls(member: Member) -> str:
     return "" if set(urls) in (set(member.peer_urls), {"http://localhost:2380"}) else ",".join(urls)
 
 
-def _urls(member: Member) -> str:
+def _urls(member: SeenMember) -> str:
     return ",".join(member.peer_urls)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, Level
+from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
         names = [_describe(one) for one in member.contact.slowed] or [
             "Its log names them; so does doctor for root."
         ]
-        yield Finding(Level.WARNING, "slowed-client", " ".join([text, *names]), _REMEDY, (member.id,))
+        yield Finding(Severity.WARNING, "slowed-client", " ".join([text, *names]), _REMEDY, (member.id,))
 
 
 def _describe(client: SlowedClient) -> str:

@@ -13,7 +13,7 @@ from etcdpy.operations.doctor.rules.links import failures_survived, is_isolated,
 from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
 
 if TYPE_CHECKING:
-    from etcdpy.operations.doctor.observations import Contact, Member, Observations
+    from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
 
 # Failures that mark a member as down if no metrics are available. Other causes imply that a server responded.
 _MAYBE_DOWN: Final = (Cause.UNKNOWN_NAME, Cause.CLOSED_PORT, Cause.NO_ROUTE, Cause.WRONG_URL)
@@ -22,7 +22,7 @@ LAG_ENTRIES: Final = 1000
 LAG_S: Final = 1.0
 
 
-class State(Enum):
+class MemberState(Enum):
     """The state of a member, as far as doctor can determine it."""
 
     WORKS = auto()
@@ -62,11 +62,14 @@ def find_quorum(seen: Observations) -> Quorum:
     """Count the working voters, find the leader, and compute how many more voters may fail."""
     is_confirmed = _is_confirmed(seen)
     voters = [member for member in seen.members if not member.is_learner]
-    working = sum(state_of(one, seen) in (State.WORKS, State.LAGS, State.UNREACHABLE) for one in voters)
+    working = sum(
+        state_of(one, seen) in (MemberState.WORKS, MemberState.LAGS, MemberState.UNREACHABLE)
+        for one in voters
+    )
     majority = len(voters) // 2 + 1
     if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
         working = max(working, majority)
-    own = [one for one in seen.members if state_of(one, seen) is not State.STRAY]
+    own = [one for one in seen.members if state_of(one, seen) is not MemberState.STRAY]
     statuses = [one.status for one in own if one.status is not None and one.status.leader]
     leader_id = max(statuses, key=lambda one: one.raftTerm).leader if statuses and is_confirmed else 0
     spare = None if seen.member_list_problem or not voters else working - majority
@@ -82,19 +85,24 @@ def find_quorum(seen: Observations) -> Quorum:
     return Quorum(is_confirmed, len(voters), working, spare, leader_id, survives)
 
 
-def _refuses_writes(member: Member) -> bool:
+def _refuses_writes(member: SeenMember) -> bool:
     status = member.status
     return status is not None and (
         any("alarm:" in error for error in status.errors) or 0 < quota_bytes(member) <= status.dbSize
     )
 
 
-def _can_stand_in(member: Member, leader_id: int, seen: Observations) -> bool:
+def _can_stand_in(member: SeenMember, leader_id: int, seen: Observations) -> bool:
     """Return whether a voter can be part of a quorum, as far as its connections allow."""
     state = state_of(member, seen)
-    if has_full_volume(member) or state not in (State.WORKS, State.LAGS, State.UNREACHABLE, State.CUT_OFF):
+    if has_full_volume(member) or state not in (
+        MemberState.WORKS,
+        MemberState.LAGS,
+        MemberState.UNREACHABLE,
+        MemberState.CUT_OFF,
+    ):
         return False
-    if state is State.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
+    if state is MemberState.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
         # Unless a broken link to the leader explains the failed read, it would fail under a new leader too.
         return any(one.id == leader_id and is_linked(member, one) is False for one in seen.members)
     return True
@@ -139,7 +147,7 @@ def own_contacts(seen: Observations) -> list[Contact]:
     return list({(one.url, one.member_id): one for one in own}.values())
 
 
-def other_cluster_of(member: Member, seen: Observations) -> int:
+def other_cluster_of(member: SeenMember, seen: Observations) -> int:
     """Return the id of a different cluster that responds at a disconnected member's URLs, or 0."""
     if _is_dialled(member, seen):
         return 0
@@ -159,46 +167,46 @@ def _is_confirmed(seen: Observations) -> bool | None:
     return False if leaders and not any(leaders) else None
 
 
-def state_of(member: Member, seen: Observations) -> State:
+def state_of(member: SeenMember, seen: Observations) -> MemberState:
     """Return the state of a member. Without a quorum, every member that responds counts as working."""
     contact = member.contact
     if other_cluster_of(member, seen) or any(contact in side for side in find_sides(seen)[1:]):
-        return State.STRAY
+        return MemberState.STRAY
     if contact is None:
-        return State.WAITING if member.peer_answer else State.UNSTARTED
+        return MemberState.WAITING if member.peer_answer else MemberState.UNSTARTED
     if contact.failure is not None:
         return _state_without_connection(member, contact.failure.cause, seen)
     if not _is_confirmed(seen):
-        return State.WORKS
+        return MemberState.WORKS
     if not contact.is_confirmed and (contact.has_leader is False or is_isolated(member, seen)):
-        return State.CUT_OFF
+        return MemberState.CUT_OFF
     if contact.status is None:
-        return State.UNREACHABLE
+        return MemberState.UNREACHABLE
     if contact.read_s is None:
-        return State.LAGS if entries_behind(member, seen) > LAG_ENTRIES else State.WORKS
+        return MemberState.LAGS if entries_behind(member, seen) > LAG_ENTRIES else MemberState.WORKS
     if contact.read_s == math.inf:
-        return State.LAGS if entries_behind(member, seen) else State.CUT_OFF
+        return MemberState.LAGS if entries_behind(member, seen) else MemberState.CUT_OFF
     was_behind = seen.committed_before - contact.applied_before > LAG_ENTRIES
-    return State.LAGS if was_behind and contact.read_s > LAG_S else State.WORKS
+    return MemberState.LAGS if was_behind and contact.read_s > LAG_S else MemberState.WORKS
 
 
-def _state_without_connection(member: Member, cause: Cause, seen: Observations) -> State:
+def _state_without_connection(member: SeenMember, cause: Cause, seen: Observations) -> MemberState:
     """Infer the state of an unreachable member from its peer port and from its peers' metrics."""
-    absent = State.WAITING if member.peer_answer else State.DOWN
+    absent = MemberState.WAITING if member.peer_answer else MemberState.DOWN
     if cause is Cause.NO_RESPONSE:  # the connections of a frozen member stay open for some time
         return absent
     if _is_dialled(member, seen):
         is_waiting = cause is Cause.CLOSED_PORT and _is_confirmed(seen) is False
-        return State.WAITING if is_waiting else State.UNREACHABLE
+        return MemberState.WAITING if is_waiting else MemberState.UNREACHABLE
     is_leader = any(one.status is not None and one.status.leader == member.id for one in seen.members)
     may_run = cause not in _MAYBE_DOWN or (is_leader and _is_confirmed(seen))
-    return State.UNREACHABLE if may_run and not any(one.metrics for one in seen.members) else absent
+    return MemberState.UNREACHABLE if may_run and not any(one.metrics for one in seen.members) else absent
 
 
-def _is_dialled(member: Member, seen: Observations) -> bool:
+def _is_dialled(member: SeenMember, seen: Observations) -> bool:
     return any(one.metrics and member.id in one.metrics.connected_peers for one in seen.members)
 
 
-def entries_behind(member: Member, seen: Observations) -> int:
+def entries_behind(member: SeenMember, seen: Observations) -> int:
     """Return how many entries were committed before the examination but are not applied by a member."""
     return 0 if member.status is None else max(seen.committed_before - member.status.raftAppliedIndex, 0)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.timing import DAY_S, span_text
 from etcdpy.state.cluster.urls import BadUrl, Url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from etcdpy.operations.doctor.observations import Certificate, Member, Observations
+    from etcdpy.operations.doctor.observations import Certificate, Observations, SeenMember
 
 # Warn this long before expiry. cert-manager renews its default 90-day certificates 30 days before expiry.
 RENEWAL_S: Final = 28 * DAY_S
@@ -40,7 +40,7 @@ def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
             names = ", ".join(dict.fromkeys(place for place, _ in places))
             when = f"expires in {span_text(left_s)}" if left_s > 0 else f"expired {span_text(-left_s)} ago"
             yield Finding(
-                Level.WARNING if left_s > 0 else Level.FAILING,
+                Severity.WARNING if left_s > 0 else Severity.FAILING,
                 "certificate-expires" if left_s > 0 else "certificate-expired",
                 f'The certificate "{certificate.subject}" {when}. It is used by {names}.',
                 "Renew it. Members read the new files without a restart; etcd needs one for a new CA.",
@@ -60,7 +60,7 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
         open_urls = [url for url in urls if not url.is_secure or is_guarded is False]
         if open_urls and seen.is_auth_enabled is False:
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "open-client-port",
                 f"Anyone who can reach {member.label} at {open_urls[0]} can read and change all keys.",
                 "Add the user root and run `etcdpyctl auth enable`, or use https with --client-cert-auth. If "
@@ -83,7 +83,7 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
         urls = _network_urls(member, "listen-peer-urls", member.peer_urls)
         if open_urls := [url for url in urls if is_open or not url.is_secure]:
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "open-peer-port",
                 f"Anyone who can reach {member.label} at {open_urls[0]} can act as a member.",
                 "Use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file. Change one "
@@ -92,7 +92,7 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
             )
 
 
-def _network_urls(member: Member, flag: str, otherwise: Iterable[str]) -> list[Url]:
+def _network_urls(member: SeenMember, flag: str, otherwise: Iterable[str]) -> list[Url]:
     """Return the non-local URLs in a member's flag, or in `otherwise` if the flag is unknown."""
     listening = member.metrics.flags.get(flag) if member.metrics else None
     urls = []
@@ -104,7 +104,7 @@ def _network_urls(member: Member, flag: str, otherwise: Iterable[str]) -> list[U
     return [url for url in urls if not url.is_local]
 
 
-def _is_set(member: Member, flag: str) -> bool | None:
+def _is_set(member: SeenMember, flag: str) -> bool | None:
     text = member.metrics.flags.get(flag) if member.metrics else None
     return None if text is None else text.lower() in _TRUE
 

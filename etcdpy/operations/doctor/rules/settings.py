@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.operations.doctor.metrics import SHARED_FLAGS
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.observations import Member, Observations
+    from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 _QUOTA: Final = "quota-backend-bytes"
 _RETENTION: Final = "auto-compaction-retention"
@@ -27,7 +27,7 @@ def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
     members = [one for one in seen.members if one.status and not is_backup_learner(one, seen)]
     if len(members) < 2:
         return
-    values: defaultdict[str, defaultdict[str, list[Member]]] = defaultdict(lambda: defaultdict(list))
+    values: defaultdict[str, defaultdict[str, list[SeenMember]]] = defaultdict(lambda: defaultdict(list))
     for member in members:
         flags = _shared_flags(member)
         for name, value in flags.items():
@@ -40,7 +40,7 @@ def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
             shown = "; ".join(f"{value} on {', '.join(one.label for one in same)}" for value, same in groups)
             effect = " Reaching the smallest quota stops all writes." if name == _QUOTA else ""
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "different-flags",
                 f"--{name} is {shown}.{effect}",
                 "Give all members the same value; for quotas, use the largest. Restart one member at a time, "
@@ -49,7 +49,7 @@ def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
             )
 
 
-def _shared_flags(member: Member) -> dict[str, str]:
+def _shared_flags(member: SeenMember) -> dict[str, str]:
     """Return the member's reported values of the shared flags, normalised for comparison."""
     known = member.metrics.flags if member.metrics else {}
     flags = {name: known[name].lower() for name in SHARED_FLAGS if name in known}

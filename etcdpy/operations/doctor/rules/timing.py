@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.observations import Durations, Member, Metrics, Observations
+    from etcdpy.operations.doctor.observations import Durations, Metrics, Observations, SeenMember
 
 # A disk is slow if 50 % of its operations exceed the first limit, or 1 % exceed the second. The limits are
 # bucket bounds of etcd's histograms. Minimum counts apply because every disk has a few slow operations.
@@ -50,7 +50,7 @@ def check_disks(seen: Observations) -> Iterator[Finding]:
         )
         if text:
             remedy = "Stop one member at a time, and move its whole data directory to an idle local SSD."
-            yield Finding(Level.WARNING, "slow-disk", f"On {member.label}, {text}.", remedy, (member.id,))
+            yield Finding(Severity.WARNING, "slow-disk", f"On {member.label}, {text}.", remedy, (member.id,))
 
 
 def _slowness(durations: Durations, limits_s: tuple[float, float], name: str) -> str:
@@ -78,7 +78,7 @@ def check_round_trips(seen: Observations) -> Iterator[Finding | Unchecked]:
         if ROUND_TRIPS_PER_ELECTION * trip_ms > timeout_ms:
             limit = f"its election timeout of {timeout_ms} ms" if flag else "the default election timeout"
             yield Finding(
-                Level.WARNING,
+                Severity.WARNING,
                 "slow-network",
                 f"A round trip from {member.label} to {label} takes {trip_ms:.0f} ms, too long for {limit}.",
                 "On all members, set --heartbeat-interval to the longest round trip, and --election-timeout "
@@ -106,7 +106,7 @@ def check_elections(seen: Observations) -> Iterator[Finding]:
         changes, label, running_s = max(frequent)
         since = f", {span_text(running_s)} ago" if running_s > 0 else ""
         yield Finding(
-            Level.WARNING,
+            Severity.WARNING,
             "frequent-elections",
             f"The leader has changed {changes} times since {label} started{since}.",
             "Unless you moved it, look for restarts, a slow disk, lost packets or a lack of CPU time. "
@@ -116,7 +116,7 @@ def check_elections(seen: Observations) -> Iterator[Finding]:
 
 def check_clocks(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report clock drift between members, or otherwise between the members and this machine."""
-    clocks: list[tuple[float, float, Member]] = []
+    clocks: list[tuple[float, float, SeenMember]] = []
     for member in seen.members:
         if member.contact is not None and (clock := member.contact.clock) is not None:
             clocks.append((clock.least_s, clock.most_s, member))
@@ -129,10 +129,10 @@ def check_clocks(seen: Observations) -> Iterator[Finding | Unchecked]:
     remedy = "Synchronize the clocks with NTP. Certificates, tokens and the order of logs depend on them."
     if ahead_s - behind_s > DRIFT_S_MAX:
         text = f"The clock of {first.label} is {span_text(ahead_s - behind_s)} ahead of that of {last.label}."
-        yield Finding(Level.WARNING, "clock-drift", text, remedy, (first.id, last.id))
+        yield Finding(Severity.WARNING, "clock-drift", text, remedy, (first.id, last.id))
     elif (own_s := max(ahead_s, -behind_s)) > OWN_DRIFT_S_MAX:
         text = f"The clocks of the members differ from that of this machine by {span_text(own_s)}."
-        yield Finding(Level.WARNING, "clock-drift", text, remedy)
+        yield Finding(Severity.WARNING, "clock-drift", text, remedy)
 
 
 def span_text(seconds: float) -> str:

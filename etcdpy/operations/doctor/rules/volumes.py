@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, Level, Unchecked
+from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN, is_volume_low, reserve_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.observations import Member, Observations, Volume
+    from etcdpy.operations.doctor.observations import Observations, SeenMember, Volume
 
 # A volume counts as full if a request of this size, the default maximum, no longer fits.
 REQUEST_BYTES: Final = 3 << 19
@@ -23,24 +23,24 @@ _REMEDY: Final = (
 )
 
 
-def quota_bytes(member: Member) -> int:
+def quota_bytes(member: SeenMember) -> int:
     """Return a member's quota: 0 if it is unknown, negative if there is none."""
     if member.status is not None and member.status.dbSizeQuota:
         return member.status.dbSizeQuota
     return 0 if member.metrics is None else member.metrics.quota_bytes
 
 
-def has_full_volume(member: Member) -> bool:
+def has_full_volume(member: SeenMember) -> bool:
     """Return whether further writes can make the member exit, or raise the NOSPACE alarm."""
     return _writable_bytes(member) < REQUEST_BYTES
 
 
-def can_replace_full_member(member: Member) -> bool:
+def can_replace_full_member(member: SeenMember) -> bool:
     """Return whether a member has enough space that a peer with a full volume relies on it for the quorum."""
     return _writable_bytes(member) >= PEER_BYTES_MIN
 
 
-def _writable_bytes(member: Member) -> float:
+def _writable_bytes(member: SeenMember) -> float:
     """Return how many bytes of requests still fit on the member's volumes; infinite if it reports nothing.
 
     Free space gives only an upper bound. The member also knows when its log needs the next segment, and how
@@ -67,12 +67,12 @@ def check_volumes(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Unchecked("the volume", "its free space is not reported", member.label)
         elif has_full_volume(member):
             text = f"{_describe(volumes[0], member)} Further writes can stop this member, or all writes."
-            yield Finding(Level.WARNING, "volume-full", text, _REMEDY, (member.id,))
+            yield Finding(Severity.WARNING, "volume-full", text, _REMEDY, (member.id,))
         elif low:
-            yield Finding(Level.WARNING, "volume-low", _describe(low[0], member), _REMEDY, (member.id,))
+            yield Finding(Severity.WARNING, "volume-low", _describe(low[0], member), _REMEDY, (member.id,))
 
 
-def _describe(volume: Volume, member: Member) -> str:
+def _describe(volume: Volume, member: SeenMember) -> str:
     sizes = f"{human_bytes(volume.available_bytes)} of {human_bytes(volume.size_bytes)}"
     return (
         f"The volume with the {_CONTENTS.get(volume.name, volume.name)} of {member.label} has {sizes} free."
