@@ -19,6 +19,7 @@ from binascii import Error as Base64Error
 from binascii import b2a_base64
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import cache
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, Any
 
@@ -166,16 +167,6 @@ def _writer(field: FieldDescriptor) -> Callable[[Any], str]:
 
 
 @dataclass(frozen=True, slots=True)
-class _FieldMapping:
-    """The information needed to decode one protobuf field from JSON."""
-
-    name: str
-    field: FieldDescriptor
-    is_repeated: bool
-    oneof: str
-
-
-@dataclass(frozen=True, slots=True)
 class _MessageMapping:
     """The precomputed information needed to encode and decode one message type.
 
@@ -185,28 +176,16 @@ class _MessageMapping:
     """
 
     fields: tuple[tuple[str, str, Callable[[Any], str], bool, bool], ...]
-    by_name: dict[str, _FieldMapping]
+    by_name: dict[str, FieldDescriptor]
 
 
-_mappings: dict[str, _MessageMapping] = {}
-
-
+@cache
 def _mapping(descriptor: Any) -> _MessageMapping:  # Any: protobuf's stubs have two descriptor types
-    mapping = _mappings.get(descriptor.full_name)
-    if mapping is None:
-        fields: list[FieldDescriptor] = list(descriptor.fields)
-        encoded = tuple(
-            (field.name, f'"{field.name}":', _writer(field), field.is_repeated, field.has_presence)
-            for field in fields
-        )
-        by_name = {name: _field_mapping(field) for field in fields for name in (field.name, field.json_name)}
-        mapping = _mappings[descriptor.full_name] = _MessageMapping(encoded, by_name)
-    return mapping
-
-
-def _field_mapping(field: FieldDescriptor) -> _FieldMapping:
-    oneof = field.containing_oneof
-    return _FieldMapping(field.name, field, field.is_repeated, "" if oneof is None else oneof.name)
+    fields: list[FieldDescriptor] = list(descriptor.fields)
+    encoded = tuple(
+        (one.name, f'"{one.name}":', _writer(one), one.is_repeated, one.has_presence) for one in fields
+    )
+    return _MessageMapping(encoded, {name: one for one in fields for name in (one.name, one.json_name)})
 
 
 # Decoding.
@@ -223,7 +202,8 @@ def decode(text: bytes, message: Message) -> None:
     try:
         value = _parse(text)
         if not isinstance(value, tuple):
-            raise MalformedJson(f"proto: syntax error (line 1:1): unexpected token {_first_token(value)}")
+            token = "[" if isinstance(value, list) else _shorten(value)
+            raise MalformedJson(f"proto: syntax error (line 1:1): unexpected token {token}")
         _read_message(message, value)
     except RecursionError:
         raise MalformedJson("exceeded max depth") from None
@@ -252,11 +232,6 @@ def _refuse_constant(name: str) -> None:
     raise MalformedJson(f"syntax error: invalid value {name}")
 
 
-def _keep_number(text: str) -> _Number:
-    """Return a number as text instead of converting it."""
-    return _Number(text)
-
-
 class _Number(str):
     """The text of a JSON number. It is converted only after its length has been checked."""
 
@@ -265,7 +240,7 @@ class _Number(str):
 
 # Objects are parsed into tuples of pairs, so that duplicate keys can be detected. Arrays become lists.
 _DECODER = json.JSONDecoder(
-    object_pairs_hook=tuple, parse_int=_keep_number, parse_float=_keep_number, parse_constant=_refuse_constant
+    object_pairs_hook=tuple, parse_int=_Number, parse_float=_Number, parse_constant=_refuse_constant
 )
 
 
@@ -276,42 +251,41 @@ def _read_message(message: Message, value: Any) -> None:
     by_name = _mapping(message.DESCRIPTOR).by_name
     seen: set[str] = set()
     for name, one in value:
-        row = by_name.get(name)
-        if row is None:
+        field = by_name.get(name)
+        if field is None:
             continue
-        if row.name in seen:
+        if field.name in seen:
             raise MalformedJson(f'duplicate field "{name}"')
-        seen.add(row.name)
+        seen.add(field.name)
         if one is None:
             continue
-        if row.oneof:
-            taken = f"oneof {row.oneof}"
+        if field.containing_oneof is not None:
+            taken = f"oneof {field.containing_oneof.name}"
             if taken in seen:
                 raise MalformedJson(f'error parsing "{name}", {taken} is already set')
             seen.add(taken)
-        _read_field(message, row, one)
+        _read_field(message, field, one)
 
 
-def _read_field(message: Message, row: _FieldMapping, value: Any) -> None:
-    field = row.field
-    if row.is_repeated:
+def _read_field(message: Message, field: FieldDescriptor, value: Any) -> None:
+    if field.is_repeated:
         if not isinstance(value, list):
             raise MalformedJson(
                 f"invalid value for {field.name}: unexpected {_json_type(value)}, not an array"
             )
-        target = getattr(message, row.name)
+        target = getattr(message, field.name)
         for one in value:
             if field.message_type is not None:
                 _read_message(target.add(), one)
             else:
                 target.extend(_read_scalar(field, one))
     elif field.message_type is not None:
-        child = getattr(message, row.name)
+        child = getattr(message, field.name)
         child.SetInParent()
         _read_message(child, value)
     else:
         for scalar in _read_scalar(field, value):
-            setattr(message, row.name, scalar)
+            setattr(message, field.name, scalar)
 
 
 def _read_scalar(field: FieldDescriptor, value: Any) -> Iterator[Any]:
@@ -384,11 +358,6 @@ def _read_decimal(field: FieldDescriptor, value: str) -> int:
 def _invalid(field: FieldDescriptor, value: Any) -> MalformedJson:
     kind = field.enum_type.full_name if field.enum_type is not None else _TYPE_NAMES[field.type]
     return MalformedJson(f"invalid value for {kind} field {field.name}: {_shorten(value)}")
-
-
-def _first_token(value: Any) -> str:
-    """Return the first token of a JSON value that is not an object."""
-    return "[" if isinstance(value, list) else _shorten(value)
 
 
 def _shorten(value: Any) -> str:
