@@ -125,7 +125,7 @@ class ForwardedCalls:
         self._singles.append(_Single(member.clock() + member.request_timeout_s, done, request, parse))
         self._schedule()
 
-    def renew(self, lease_id: int, done: Done) -> None:
+    def renew_lease(self, lease_id: int, done: Done) -> None:
         """Renew a lease, batched with the other renewals in this event loop iteration."""
         member = self._member
         self._renewals.append(_Renewal(member.clock() + member.request_timeout_s, done, lease_id))

@@ -21,28 +21,14 @@ from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.api.peer.forwarded_calls import LeaderLink
-    from etcdpy.server.member import Member
     from etcdpy.server.peer_api import PeerApi
     from etcdpy.server.proposals import Done
 
 TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
 
 
-class LeaderRequests:
-    """Implements `server.member_api.Forwarding`. `link` sends the requests."""
-
-    def __init__(self, member: Member, link: LeaderLink) -> None:
-        self._member = member
-        self._forwarded = ForwardedCalls(member, link)
-
-    def leader_changed(self, leader_id: int) -> None:
-        """Cancel the requests to the former leader; they are sent again to the new one."""
-        self._forwarded.leader_changed(leader_id)
-
-    def renew_lease(self, lease_id: int, done: Done) -> None:
-        """Forward a LeaseKeepAlive request."""
-        self._forwarded.renew(lease_id, done)
+class LeaderRequests(ForwardedCalls):
+    """Implements `server.member_api.Forwarding`, by adding the requests that are never batched."""
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Forward a LeaseTimeToLive request."""
@@ -60,7 +46,7 @@ class LeaderRequests:
         # Drop the client's unknown fields, which an etcd 3.5 or 3.6 leader may reject.
         known = pb.LeaseTimeToLiveRequest(ID=request.ID, keys=request.keys)
         data = LeaseInternalRequest(LeaseTimeToLiveRequest=known).SerializeToString()
-        self._forwarded.send(Post(TIME_TO_LIVE, data), parse, done)
+        self.send(Post(TIME_TO_LIVE, data), parse, done)
 
     def promote(self, member_id: int, token: str, done: Done) -> None:
         """Forward a MemberPromote request.
@@ -88,7 +74,7 @@ class LeaderRequests:
                 return Result(error=LearnerNotReady() if not_ready else MemberNotLearner())
             return None
 
-        self._forwarded.send(Post(f"{PROMOTE}{member_id}", b"", token), parse, done)
+        self.send(Post(f"{PROMOTE}{member_id}", b"", token), parse, done)
 
 
 def serve_request(leader: PeerApi, request: Post, done: Callable[[int, bytes], None]) -> None:

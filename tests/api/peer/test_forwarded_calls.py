@@ -49,7 +49,9 @@ class Follower:
 
     def renew(self, *lease_ids):
         for lease_id in lease_ids:
-            self.calls.renew(lease_id, lambda result, key=lease_id: self.results.__setitem__(key, result))
+            self.calls.renew_lease(
+                lease_id, lambda result, key=lease_id: self.results.__setitem__(key, result)
+            )
         self.wait()
 
     def answer(self, sent, status, body=b""):
