@@ -132,14 +132,14 @@ class Console:
         if name.startswith(_MEMBERS):
             # The target member checks permissions. Require a login here, to hide which members exist and are
             # up.
-            if self._member.state.auth.is_enabled:
-                user_info(self._member, call)
+            self._require_login(call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
             return await self._member_calls.forward(member_id, method, body, token_of(call))
         if name == "activity":
-            response = self._show_activity(call)
-        elif name == "findings":
-            response = await self._show_findings(call)
+            self._require_login(call)
+            response: dict[str, object] = {"samples": list(self._activity.samples)}
+        elif name == "findings":  # like status and metrics, doctor's report is open to every user
+            response = await self._findings.report(self._require_login(call))
         elif name == "versions":
             response = self._list_versions(call, *_parse_versions_request(body))
         elif name == "usage":
@@ -148,18 +148,12 @@ class Console:
             raise RpcError(Code.NOT_FOUND, "Not Found")
         return Response(200, json.dumps(response), JSON)
 
-    def _show_activity(self, call: Call) -> dict[str, object]:
-        """Return the recent activity samples. Any authenticated user may read them."""
-        if self._member.state.auth.is_enabled:
-            user_info(self._member, call)
-        return {"samples": list(self._activity.samples)}
-
-    async def _show_findings(self, call: Call) -> dict[str, object]:
-        """Return the `etcdpyctl doctor` report. Like status and metrics, it is open to every user."""
+    def _require_login(self, call: Call) -> str | None:
+        """Raise unless the caller is a user. Return the token, or None if authentication is disabled."""
         if not self._member.state.auth.is_enabled:
-            return await self._findings.report(None)
+            return None
         user_info(self._member, call)
-        return await self._findings.report(token_of(call))
+        return token_of(call)
 
     def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
         """Return one page of a key's versions, newest first. Pass `next` as `before` to get the next page.
