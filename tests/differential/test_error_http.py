@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code as GrpcCode
 from etcdpy.api.rpc.http.gateway import HTTP_STATUS
-from etcdpy.api.v2.store.errors import MESSAGES, Code
+from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.proto import rpc_pb2 as pb
 from tests.state.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client
@@ -60,43 +60,43 @@ class V2Request:
     form: dict[str, str] = field(default_factory=dict)
 
 
-REFUSED: dict[str, tuple[Code, int, V2Request]] = {
-    "no key": (Code.KEY_NOT_FOUND, 404, V2Request("GET", "/nothing")),
-    "no key to update": (Code.KEY_NOT_FOUND, 404, V2Request("PUT", "/nothing", {"prevExist": "true"})),
-    "no key to delete": (Code.KEY_NOT_FOUND, 404, V2Request("DELETE", "/nothing")),
-    "another value": (Code.TEST_FAILED, 412, V2Request("PUT", "/f", {"value": "2", "prevValue": "9"})),
-    "another index": (Code.TEST_FAILED, 412, V2Request("PUT", "/f", {"value": "2", "prevIndex": "999999"})),
-    "another value to delete": (Code.TEST_FAILED, 412, V2Request("DELETE", "/f", {"prevValue": "9"})),
-    "a value for a directory": (Code.NOT_FILE, 403, V2Request("PUT", "/d", {"value": "1"})),
-    "delete a directory": (Code.NOT_FILE, 403, V2Request("DELETE", "/d")),
-    "below a file": (Code.NOT_DIRECTORY, 400, V2Request("PUT", "/f/x", {"value": "1"})),
-    "there already": (Code.NODE_EXISTS, 412, V2Request("PUT", "/f", {"value": "1", "prevExist": "false"})),
-    "the root": (Code.ROOT_READ_ONLY, 400, V2Request("PUT", "/", {"value": "1"})),
-    "delete the root": (Code.ROOT_READ_ONLY, 400, V2Request("DELETE", "/", {"recursive": "true"})),
-    "not empty": (Code.DIRECTORY_NOT_EMPTY, 403, V2Request("DELETE", "/d", {"dir": "true"})),
-    "empty condition": (Code.PREV_VALUE_REQUIRED, 400, V2Request("PUT", "/f", {"prevValue": ""})),
-    "time to live": (Code.TTL_NOT_A_NUMBER, 400, V2Request("PUT", "/f", {"value": "1", "ttl": "x"})),
-    "index of before": (Code.INDEX_NOT_A_NUMBER, 400, V2Request("PUT", "/f", {"prevIndex": "x"})),
+REFUSED: dict[str, tuple[V2Code, int, V2Request]] = {
+    "no key": (V2Code.KEY_NOT_FOUND, 404, V2Request("GET", "/nothing")),
+    "no key to update": (V2Code.KEY_NOT_FOUND, 404, V2Request("PUT", "/nothing", {"prevExist": "true"})),
+    "no key to delete": (V2Code.KEY_NOT_FOUND, 404, V2Request("DELETE", "/nothing")),
+    "another value": (V2Code.TEST_FAILED, 412, V2Request("PUT", "/f", {"value": "2", "prevValue": "9"})),
+    "another index": (V2Code.TEST_FAILED, 412, V2Request("PUT", "/f", {"value": "2", "prevIndex": "999999"})),
+    "another value to delete": (V2Code.TEST_FAILED, 412, V2Request("DELETE", "/f", {"prevValue": "9"})),
+    "a value for a directory": (V2Code.NOT_FILE, 403, V2Request("PUT", "/d", {"value": "1"})),
+    "delete a directory": (V2Code.NOT_FILE, 403, V2Request("DELETE", "/d")),
+    "below a file": (V2Code.NOT_DIRECTORY, 400, V2Request("PUT", "/f/x", {"value": "1"})),
+    "there already": (V2Code.NODE_EXISTS, 412, V2Request("PUT", "/f", {"value": "1", "prevExist": "false"})),
+    "the root": (V2Code.ROOT_READ_ONLY, 400, V2Request("PUT", "/", {"value": "1"})),
+    "delete the root": (V2Code.ROOT_READ_ONLY, 400, V2Request("DELETE", "/", {"recursive": "true"})),
+    "not empty": (V2Code.DIRECTORY_NOT_EMPTY, 403, V2Request("DELETE", "/d", {"dir": "true"})),
+    "empty condition": (V2Code.PREV_VALUE_REQUIRED, 400, V2Request("PUT", "/f", {"prevValue": ""})),
+    "time to live": (V2Code.TTL_NOT_A_NUMBER, 400, V2Request("PUT", "/f", {"value": "1", "ttl": "x"})),
+    "index of before": (V2Code.INDEX_NOT_A_NUMBER, 400, V2Request("PUT", "/f", {"prevIndex": "x"})),
     "index to wait for": (
-        Code.INDEX_NOT_A_NUMBER,
+        V2Code.INDEX_NOT_A_NUMBER,
         400,
         V2Request("GET", "/f", {"wait": "true", "waitIndex": "-1"}),
     ),
-    "a switch": (Code.INVALID_FIELD, 400, V2Request("GET", "/f", {"recursive": "x"})),
-    "a switch of its own": (Code.INVALID_FIELD, 400, V2Request("PUT", "/f", {"prevExist": "x"})),
-    "waiting to write": (Code.INVALID_FIELD, 400, V2Request("PUT", "/f", {"wait": "true"})),
-    "a broken escape": (Code.INVALID_FORM, 400, V2Request("GET", "/f?a=%zz")),
+    "a switch": (V2Code.INVALID_FIELD, 400, V2Request("GET", "/f", {"recursive": "x"})),
+    "a switch of its own": (V2Code.INVALID_FIELD, 400, V2Request("PUT", "/f", {"prevExist": "x"})),
+    "waiting to write": (V2Code.INVALID_FIELD, 400, V2Request("PUT", "/f", {"wait": "true"})),
+    "a broken escape": (V2Code.INVALID_FORM, 400, V2Request("GET", "/f?a=%zz")),
     "a value on refresh": (
-        Code.REFRESH_VALUE,
+        V2Code.REFRESH_VALUE,
         400,
         V2Request("PUT", "/f", {"refresh": "true", "value": "1", "ttl": "9"}),
     ),
-    "no time on refresh": (Code.REFRESH_TTL_REQUIRED, 400, V2Request("PUT", "/f", {"refresh": "true"})),
-    "history": (Code.EVENT_INDEX_CLEARED, 400, V2Request("GET", "/f", {"wait": "true", "waitIndex": "1"})),
+    "no time on refresh": (V2Code.REFRESH_TTL_REQUIRED, 400, V2Request("PUT", "/f", {"refresh": "true"})),
+    "history": (V2Code.EVENT_INDEX_CLEARED, 400, V2Request("GET", "/f", {"wait": "true", "waitIndex": "1"})),
 }
 NEVER_SENT = {
-    Code.UNAUTHORIZED: "there is no /v2/auth; changes of members have another text",
-    Code.RAFT_INTERNAL: "a cluster without a quorum: tests/api/v2/test_v2_api.py",
+    V2Code.UNAUTHORIZED: "there is no /v2/auth; changes of members have another text",
+    V2Code.RAFT_INTERNAL: "a cluster without a quorum: tests/api/v2/test_v2_api.py",
 }
 
 
@@ -115,7 +115,7 @@ def test_errors_of_v2_keys(v2_servers: Servers, name: str) -> None:
 
 
 def test_every_v2_error_has_a_test_or_a_reason() -> None:
-    assert {code for code, _, _ in REFUSED.values()} | set(NEVER_SENT) == set(Code)
+    assert {code for code, _, _ in REFUSED.values()} | set(NEVER_SENT) == set(V2Code)
     assert not {code for code, _, _ in REFUSED.values()} & set(NEVER_SENT)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from time import time_ns
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.v2.store import Action, Store, StoreFault, V2Error, apply_request, dump, import_dump
+from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Store, apply_request, dump, import_dump
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.raft.messages import ConfChangeType
 from etcdpy.server.extension import Extension
@@ -21,7 +21,7 @@ from etcdpy.storage.backend import Bucket
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.api.v2.store import Event
+    from etcdpy.api.v2.store import V2Event
     from etcdpy.raft.messages import ConfChange
     from etcdpy.server.state import State
     from etcdpy.state.cluster.membership import BucketWriter, Membership
@@ -34,7 +34,7 @@ MEMBERS, REMOVED, VERSION = "/0/members", "/0/removed_members", "/0/version"
 class V2Result(Result):
     """The result of a v2 request, with the event that it caused."""
 
-    def __init__(self, event: Event | None) -> None:
+    def __init__(self, event: V2Event | None) -> None:
         super().__init__()
         self.event = event
 
@@ -48,7 +48,7 @@ class V2Extension(Extension):
         super().__init__(buckets, membership)
         watchers = replaced.store.watchers if isinstance(replaced, V2Extension) else None
         # The clock is only used to compute the remaining TTL in responses.
-        self.store: Store = Store(V2Bucket(buckets), time_ns, watchers)
+        self.store: V2Store = V2Store(V2Bucket(buckets), time_ns, watchers)
         self._sync_at = 0.0
         membership.observer = self
 
@@ -79,19 +79,19 @@ class V2Extension(Extension):
         path = f"{MEMBERS}/{format_id(change.node_id)}"
         record = self.store.record_membership_change
         if change.type is ConfChangeType.REMOVE_NODE:
-            record(Action.DELETE, path, None)
-            record(Action.CREATE, f"{REMOVED}/{format_id(change.node_id)}")
+            record(V2Action.DELETE, path, None)
+            record(V2Action.CREATE, f"{REMOVED}/{format_id(change.node_id)}")
             return
         is_new = (
             change.type is not ConfChangeType.UPDATE_NODE and not decode_context(change.context).is_promote
         )
-        record(Action.CREATE if is_new else Action.UPDATE, f"{path}/raftAttributes")
+        record(V2Action.CREATE if is_new else V2Action.UPDATE, f"{path}/raftAttributes")
 
     def attributes_published(self, member_id: int) -> None:
-        self.store.record_membership_change(Action.SET, f"{MEMBERS}/{format_id(member_id)}/attributes")
+        self.store.record_membership_change(V2Action.SET, f"{MEMBERS}/{format_id(member_id)}/attributes")
 
     def version_changed(self) -> None:
-        self.store.record_membership_change(Action.SET, VERSION)
+        self.store.record_membership_change(V2Action.SET, VERSION)
 
 
 class V2Bucket:
@@ -110,7 +110,7 @@ class V2Bucket:
         return self._buckets.items(Bucket.V2)
 
 
-def store_of(state: State) -> Store:
+def store_of(state: State) -> V2Store:
     """Return the v2 store of a member's current state."""
     assert isinstance(state.extension, V2Extension), state.extension
     return state.extension.store

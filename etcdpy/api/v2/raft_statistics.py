@@ -29,7 +29,7 @@ STATES = {
 }
 
 
-class Sender(Protocol):
+class RaftSender(Protocol):
     """Sends messages to other members."""
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -60,7 +60,7 @@ class Rate:
 
 
 @dataclass(slots=True)
-class Follower:
+class FollowerLatency:
     """Latencies of append messages to one follower, in milliseconds."""
 
     success: int = 0
@@ -97,13 +97,13 @@ class Follower:
 class Statistics:
     """Counts the append messages of one member."""
 
-    def __init__(self, member: Member, sender: Sender, now_ns: Callable[[], int]) -> None:
+    def __init__(self, member: Member, sender: RaftSender, now_ns: Callable[[], int]) -> None:
         self._member = member
         self._sender = sender
         self._now_ns = now_ns
         self._started_ns = now_ns()
         self._received, self._sent = Rate(), Rate()
-        self._followers: dict[int, Follower] = {}
+        self._followers: dict[int, FollowerLatency] = {}
 
     def received(self, message: Message) -> None:
         """Count a received message."""
@@ -118,11 +118,13 @@ class Statistics:
         now = self._member.clock()
         for message in appends:
             self._sent.add(now, _size_of(message))
-            self._followers.setdefault(message.to, Follower()).add((now - started) * 1000 / len(appends))
+            self._followers.setdefault(message.to, FollowerLatency()).add(
+                (now - started) * 1000 / len(appends)
+            )
 
     def unreachable(self, member_id: int) -> None:
         """Count a message that could not be sent."""
-        self._followers.setdefault(member_id, Follower()).fail += 1
+        self._followers.setdefault(member_id, FollowerLatency()).fail += 1
 
     def server_fields(self) -> dict[str, object]:
         """Return the response of `/v2/stats/self`."""

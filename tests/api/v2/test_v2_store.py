@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.api.v2.store import Action, CorruptRows, Event, Store, V2Error, dump, import_dump
+from etcdpy.api.v2.store import CorruptRows, V2Action, V2Error, V2Event, V2Store, dump, import_dump
 from etcdpy.api.v2.store.events import (
     SECOND_NS,
     MalformedEvent,
@@ -40,11 +40,11 @@ class MemoryRows:
         return iter(sorted(self.rows.items()))
 
 
-def open_store(rows: MemoryRows | None = None) -> Store:
-    return Store(rows or MemoryRows(), lambda: NOW_NS)
+def open_store(rows: MemoryRows | None = None) -> V2Store:
+    return V2Store(rows or MemoryRows(), lambda: NOW_NS)
 
 
-def apply_random_operation(store: Store, rng: random.Random) -> None:
+def apply_random_operation(store: V2Store, rng: random.Random) -> None:
     """Apply a random operation, which may be rejected."""
     key = "/1/" + "/".join(rng.choice("abc_") for _ in range(rng.randrange(1, 4)))
     expire_ns = rng.choice((0, 0, NOW_NS + rng.randrange(5) * SECOND_NS))
@@ -61,12 +61,12 @@ def apply_random_operation(store: Store, rng: random.Random) -> None:
             case 5:
                 store.delete_expired(NOW_NS + SECOND_NS)
             case _:
-                store.record_membership_change(Action.SET, "/0/version", "3.6.0")
+                store.record_membership_change(V2Action.SET, "/0/version", "3.6.0")
     except V2Error:
         pass
 
 
-def full_state(store: Store) -> list[object]:
+def full_state(store: V2Store) -> list[object]:
     """Return everything that responses of a store depend on."""
     return [
         store.index,
@@ -163,7 +163,7 @@ def test_expired_keys_are_deleted_in_the_order_of_expiration() -> None:
     store.set("/1/a", "kept")
     for _ in range(5000):
         store.update("/1/d", "", expire_ns=NOW_NS + 9 * SECOND_NS, refresh=True)
-    expired: list[Event] = store.delete_expired(NOW_NS + 5 * SECOND_NS)
+    expired: list[V2Event] = store.delete_expired(NOW_NS + 5 * SECOND_NS)
     assert [event.node.key for event in expired] == ["/1/b", "/1/c"]
     assert store.has_ttl
     assert [event.node.key for event in store.delete_expired(NOW_NS + 10 * SECOND_NS)] == ["/1/d"]
@@ -183,7 +183,7 @@ def test_unread_stream_ends_after_a_hundred_events() -> None:
 def test_watchers_are_kept_when_the_store_is_replaced() -> None:
     store = open_store()
     watcher = store.watch("/1/a", recursive=False, stream=False)
-    replacement = Store(MemoryRows(), lambda: NOW_NS, store.watchers)
+    replacement = V2Store(MemoryRows(), lambda: NOW_NS, store.watchers)
     replacement.set("/1/a", "x")
     assert [event.node.value for event in watcher.events] == ["x"]
 

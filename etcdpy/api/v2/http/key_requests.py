@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from urllib.parse import unquote, unquote_plus
 
 from etcdpy.api.v2.store import KEYS_ROOT, V2Error
-from etcdpy.api.v2.store.errors import Code
+from etcdpy.api.v2.store.errors import V2Code
 from etcdpy.api.v2.store.events import SECOND_NS
 from etcdpy.proto.etcdserver_pb2 import Request
 
@@ -51,10 +51,10 @@ def parse(method: str, raw_path: str, query: str, body: str, now_ns: int) -> Key
     key = posixpath.normpath("/" + unquote(raw_path.removeprefix(PREFIX)).lstrip("/"))
     path = KEYS_ROOT + key.rstrip("/")
     if path.count("/") > DEPTH_MAX:
-        raise V2Error(Code.INVALID_FORM, f"a key may have {DEPTH_MAX} components at most")
+        raise V2Error(V2Code.INVALID_FORM, f"a key may have {DEPTH_MAX} components at most")
     request = Request(Method=method, Path=path)
-    request.PrevIndex = form.number("prevIndex", Code.INDEX_NOT_A_NUMBER)
-    since_index = form.number("waitIndex", Code.INDEX_NOT_A_NUMBER)
+    request.PrevIndex = form.number("prevIndex", V2Code.INDEX_NOT_A_NUMBER)
+    since_index = form.number("waitIndex", V2Code.INDEX_NOT_A_NUMBER)
     request.Recursive = form.boolean("recursive")
     request.Sorted = form.boolean("sorted")
     wait = form.boolean("wait")
@@ -62,20 +62,20 @@ def parse(method: str, raw_path: str, query: str, body: str, now_ns: int) -> Key
     quorum = form.boolean("quorum")
     stream = form.boolean("stream")
     if wait and method != "GET":
-        raise V2Error(Code.INVALID_FIELD, '"wait" can only be used with GET requests')
+        raise V2Error(V2Code.INVALID_FIELD, '"wait" can only be used with GET requests')
     request.PrevValue = form.text("prevValue")
     if form.has("prevValue") and not request.PrevValue:
-        raise V2Error(Code.PREV_VALUE_REQUIRED, '"prevValue" cannot be empty')
+        raise V2Error(V2Code.PREV_VALUE_REQUIRED, '"prevValue" cannot be empty')
     no_value = form.boolean("noValueOnSuccess")
-    ttl = form.number("ttl", Code.TTL_NOT_A_NUMBER) if form.text("ttl") else None
+    ttl = form.number("ttl", V2Code.TTL_NOT_A_NUMBER) if form.text("ttl") else None
     if form.has("prevExist"):
         request.PrevExist = form.boolean("prevExist", quoted=False)
     if form.has("refresh"):
         request.Refresh = form.boolean("refresh", quoted=False)
         if request.Refresh and form.text("value"):
-            raise V2Error(Code.REFRESH_VALUE, "A value was provided on a refresh")
+            raise V2Error(V2Code.REFRESH_VALUE, "A value was provided on a refresh")
         if request.Refresh and ttl is None:
-            raise V2Error(Code.REFRESH_TTL_REQUIRED, "No TTL value set")
+            raise V2Error(V2Code.REFRESH_TTL_REQUIRED, "No TTL value set")
     request.Val = form.text("value")
     if ttl is not None:
         request.Expiration = _int64(now_ns + _int64(_int64(ttl) * SECOND_NS))
@@ -94,7 +94,7 @@ class _Fields:
     def text(self, name: str) -> str:
         return self._values.get(name, "")
 
-    def number(self, name: str, code: Code) -> int:
+    def number(self, name: str, code: V2Code) -> int:
         text = self._values.get(name)
         if text is None:
             return 0
@@ -110,7 +110,7 @@ class _Fields:
             return False
         if text in _TRUE:
             return True
-        raise V2Error(Code.INVALID_FIELD, f"invalid value for {_quote(name) if quoted else name}")
+        raise V2Error(V2Code.INVALID_FIELD, f"invalid value for {_quote(name) if quoted else name}")
 
 
 def _quote(name: str) -> str:
@@ -123,10 +123,10 @@ def _parse_form(text: str) -> dict[str, str]:
         if not piece:
             continue
         if ";" in piece:
-            raise V2Error(Code.INVALID_FORM, "invalid semicolon separator in query")
+            raise V2Error(V2Code.INVALID_FORM, "invalid semicolon separator in query")
         bad = BAD_ESCAPE.search(piece)
         if bad is not None:
-            raise V2Error(Code.INVALID_FORM, f'invalid URL escape "{bad.group()}"')
+            raise V2Error(V2Code.INVALID_FORM, f'invalid URL escape "{bad.group()}"')
         name, _, value = piece.partition("=")
         fields.setdefault(unquote_plus(name), unquote_plus(value))
     return fields

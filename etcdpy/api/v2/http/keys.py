@@ -15,8 +15,8 @@ from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
 from etcdpy.api.v2.http import key_requests
 from etcdpy.api.v2.http.members import V2Members, result_of
 from etcdpy.api.v2.http.statistics import V2Stats
-from etcdpy.api.v2.store import KEYS_ROOT, Action, Event, StoreFault, V2Error
-from etcdpy.api.v2.store.errors import MESSAGES, Code
+from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Event
+from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed
 from etcdpy.state.cluster.member import go_json
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.v2.http.key_requests import KeysRequest
     from etcdpy.api.v2.raft_statistics import Statistics
-    from etcdpy.api.v2.store import Watcher
+    from etcdpy.api.v2.store import V2Watcher
     from etcdpy.net.http1.messages import Handler, Request
 
 # A path that ends with a slash also matches all paths below it.
@@ -34,17 +34,17 @@ METHODS = ("HEAD", "GET", "PUT", "POST", "DELETE")
 FORM = "application/x-www-form-urlencoded"
 
 HTTP_STATUS = {
-    Code.KEY_NOT_FOUND: 404,
-    Code.NOT_FILE: 403,
-    Code.DIRECTORY_NOT_EMPTY: 403,
-    Code.UNAUTHORIZED: 401,
-    Code.TEST_FAILED: 412,
-    Code.NODE_EXISTS: 412,
-    Code.RAFT_INTERNAL: 500,
+    V2Code.KEY_NOT_FOUND: 404,
+    V2Code.NOT_FILE: 403,
+    V2Code.DIRECTORY_NOT_EMPTY: 403,
+    V2Code.UNAUTHORIZED: 401,
+    V2Code.TEST_FAILED: 412,
+    V2Code.NODE_EXISTS: 412,
+    V2Code.RAFT_INTERNAL: 500,
 }
 # Store or proposal errors that have no v2 error code.
 _OTHER_ERRORS: tuple[type[Exception], ...] = (StoreFault, *FAULTS)
-_WITHOUT_VALUE = frozenset((Action.SET, Action.CREATE, Action.UPDATE, Action.COMPARE_AND_SWAP))
+_WITHOUT_VALUE = frozenset((V2Action.SET, V2Action.CREATE, V2Action.UPDATE, V2Action.COMPARE_AND_SWAP))
 
 
 class V2Api:
@@ -86,9 +86,9 @@ class V2Api:
         except V2Error as error:
             return self._error_response(error)
         except _OTHER_ERRORS as error:
-            return self._error_response(V2Error(Code.RAFT_INTERNAL, to_rpc_error(error).message))
+            return self._error_response(V2Error(V2Code.RAFT_INTERNAL, to_rpc_error(error).message))
 
-    async def _execute(self, parsed: KeysRequest) -> Event:
+    async def _execute(self, parsed: KeysRequest) -> V2Event:
         request = parsed.request
         if request.Method == "HEAD" or (request.Method == "GET" and not parsed.quorum):
             return store_of(self._member.state).get(
@@ -114,7 +114,7 @@ class V2Api:
             "X-Raft-Term": str(self._member.raft_term),
         }
 
-    def _event_response(self, event: Event, parsed: KeysRequest) -> Response:
+    def _event_response(self, event: V2Event, parsed: KeysRequest) -> Response:
         body = event_json(event, without_value=parsed.no_value and event.action in _WITHOUT_VALUE)
         status = 201 if event.is_created else 200
         return Response(status, body, JSON, self._headers(event.etcd_index))
@@ -155,7 +155,7 @@ class V2Api:
             watcher.remove()
 
 
-async def _write_events(request: Request, watcher: Watcher, has_events: asyncio.Event) -> None:
+async def _write_events(request: Request, watcher: V2Watcher, has_events: asyncio.Event) -> None:
     while True:
         while watcher.events:
             await request.write(event_json(watcher.events.popleft()))
@@ -174,7 +174,7 @@ async def _read_form(request: Request) -> str:
     try:
         body = await request.body.read(key_requests.FORM_BYTES_MAX)
     except BodyTooLarge:
-        raise V2Error(Code.INVALID_FORM, "http: POST too large") from None
+        raise V2Error(V2Code.INVALID_FORM, "http: POST too large") from None
     return body.decode("utf-8", "replace")
 
 
@@ -182,7 +182,7 @@ def _media_type(request: Request) -> str:
     return request.headers.get("content-type", "").partition(";")[0].strip().lower()
 
 
-def event_json(event: Event, *, without_value: bool = False) -> bytes:
+def event_json(event: V2Event, *, without_value: bool = False) -> bytes:
     """Return an event as JSON, with paths relative to the root of the clients' keys."""
     fields: dict[str, object] = {"action": event.action.value}
     if not without_value:

@@ -20,24 +20,23 @@ index must be the same on all members.
 
 from etcdpy.api.v2.store.dump import dump, import_dump
 from etcdpy.api.v2.store.errors import StoreFault, V2Error
-from etcdpy.api.v2.store.events import Action, Event, NodeView, format_time
-from etcdpy.api.v2.store.requests import KEYS_ROOT, Get, apply_request
-from etcdpy.api.v2.store.rows import CorruptRows, Rows
-from etcdpy.api.v2.store.store import Store
-from etcdpy.api.v2.store.watchers import Watcher, Watchers
+from etcdpy.api.v2.store.events import NodeView, V2Action, V2Event, format_time
+from etcdpy.api.v2.store.requests import KEYS_ROOT, apply_request
+from etcdpy.api.v2.store.rows import CorruptRows, V2Rows
+from etcdpy.api.v2.store.store import V2Store
+from etcdpy.api.v2.store.watchers import V2Watcher, Watchers
 
 __all__ = [
     "KEYS_ROOT",
-    "Action",
+    "V2Action",
     "CorruptRows",
-    "Event",
-    "Get",
+    "V2Event",
     "NodeView",
-    "Rows",
-    "Store",
+    "V2Rows",
+    "V2Store",
     "StoreFault",
     "V2Error",
-    "Watcher",
+    "V2Watcher",
     "Watchers",
     "apply_request",
     "dump",

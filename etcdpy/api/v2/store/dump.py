@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store.events import (
     NO_TIME,
-    Event,
     MalformedEvent,
+    V2Event,
     format_time,
     parse_event,
     parse_time,
@@ -22,21 +22,21 @@ from etcdpy.api.v2.store.events import (
 from etcdpy.api.v2.store.history import CAPACITY
 from etcdpy.api.v2.store.node import Node
 from etcdpy.api.v2.store.requests import KEYS_ROOT
-from etcdpy.api.v2.store.rows import Rows, RowWriter
+from etcdpy.api.v2.store.rows import RowWriter, V2Rows
 from etcdpy.state.cluster.member import MalformedMember, go_json, load_object
 from etcdpy.state.cluster.v2_format import MalformedStore, store_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from etcdpy.api.v2.store.store import Store
+    from etcdpy.api.v2.store.store import V2Store
     from etcdpy.state.cluster.v2_format import ClusterState
 
 # Lowest index written to a dump. Zero would mean that the store has never been written to.
 INDEX_MIN = 1
 
 
-def dump(cluster: ClusterState, store: Store) -> bytes:
+def dump(cluster: ClusterState, store: V2Store) -> bytes:
     """Return the data of a raft snapshot."""
     trees = {node.name: _encode_tree(node) for node in store.directories}
     return store_json(cluster, trees, max(store.index, INDEX_MIN), _history_fields(store))
@@ -75,7 +75,7 @@ def _encode_node_start(node: Node) -> bytes:
     return go_json(fields)[:-1] + b',"Children":'
 
 
-def _history_fields(store: Store) -> dict[str, object]:
+def _history_fields(store: V2Store) -> dict[str, object]:
     events: list[object] = [event.fields() for event in store.history]
     size = len(events)
     queue = {
@@ -95,7 +95,7 @@ def _history_fields(store: Store) -> dict[str, object]:
     }
 
 
-def import_dump(data: bytes, rows: Rows) -> None:
+def import_dump(data: bytes, rows: V2Rows) -> None:
     """Write the keys, the index and the history of a dump into an empty bucket.
 
     Raises:
@@ -145,7 +145,7 @@ def _children(node: object) -> Mapping[str, object]:
     return children or {}
 
 
-def _read_events(fields: Mapping[str, object], index: int) -> list[Event]:
+def _read_events(fields: Mapping[str, object], index: int) -> list[V2Event]:
     """Return the contiguous run of history events that ends at `index`."""
     hub = fields.get("WatcherHub")
     history = hub.get("EventHistory") if isinstance(hub, dict) else None
@@ -156,7 +156,7 @@ def _read_events(fields: Mapping[str, object], index: int) -> list[Event]:
     if not isinstance(ring, list):
         return []
     events = [parse_event(one) for one in ring[front:] + ring[:front] if one is not None]
-    kept: list[Event] = []
+    kept: list[V2Event] = []
     for event in reversed(events):
         if event.index != index - len(kept):
             break

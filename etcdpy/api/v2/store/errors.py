@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 
-class Code(IntEnum):
+class V2Code(IntEnum):
     """Error codes, as documented by etcd."""
 
     KEY_NOT_FOUND = 100
@@ -28,30 +28,30 @@ class Code(IntEnum):
 
 
 MESSAGES = {
-    Code.KEY_NOT_FOUND: "Key not found",
-    Code.TEST_FAILED: "Compare failed",
-    Code.NOT_FILE: "Not a file",
-    Code.NOT_DIRECTORY: "Not a directory",
-    Code.NODE_EXISTS: "Key already exists",
-    Code.ROOT_READ_ONLY: "Root is read only",
-    Code.DIRECTORY_NOT_EMPTY: "Directory not empty",
-    Code.UNAUTHORIZED: "The request requires user authentication",
-    Code.PREV_VALUE_REQUIRED: "PrevValue is Required in POST form",
-    Code.TTL_NOT_A_NUMBER: "The given TTL in POST form is not a number",
-    Code.INDEX_NOT_A_NUMBER: "The given index in POST form is not a number",
-    Code.INVALID_FIELD: "Invalid field",
-    Code.INVALID_FORM: "Invalid POST form",
-    Code.REFRESH_VALUE: "Value provided on refresh",
-    Code.REFRESH_TTL_REQUIRED: "A TTL must be provided on refresh",
-    Code.RAFT_INTERNAL: "Raft Internal Error",
-    Code.EVENT_INDEX_CLEARED: "The event in requested index is outdated and cleared",
+    V2Code.KEY_NOT_FOUND: "Key not found",
+    V2Code.TEST_FAILED: "Compare failed",
+    V2Code.NOT_FILE: "Not a file",
+    V2Code.NOT_DIRECTORY: "Not a directory",
+    V2Code.NODE_EXISTS: "Key already exists",
+    V2Code.ROOT_READ_ONLY: "Root is read only",
+    V2Code.DIRECTORY_NOT_EMPTY: "Directory not empty",
+    V2Code.UNAUTHORIZED: "The request requires user authentication",
+    V2Code.PREV_VALUE_REQUIRED: "PrevValue is Required in POST form",
+    V2Code.TTL_NOT_A_NUMBER: "The given TTL in POST form is not a number",
+    V2Code.INDEX_NOT_A_NUMBER: "The given index in POST form is not a number",
+    V2Code.INVALID_FIELD: "Invalid field",
+    V2Code.INVALID_FORM: "Invalid POST form",
+    V2Code.REFRESH_VALUE: "Value provided on refresh",
+    V2Code.REFRESH_TTL_REQUIRED: "A TTL must be provided on refresh",
+    V2Code.RAFT_INTERNAL: "Raft Internal Error",
+    V2Code.EVENT_INDEX_CLEARED: "The event in requested index is outdated and cleared",
 }
 
 
 class V2Error(Exception):
     """A v2 API error with a code, a cause (usually a path), and the store index (0 if unknown)."""
 
-    def __init__(self, code: Code, cause: str, index: int = 0) -> None:
+    def __init__(self, code: V2Code, cause: str, index: int = 0) -> None:
         super().__init__(f"{MESSAGES[code]} ({cause})")
         self.code = code
         self.cause = cause

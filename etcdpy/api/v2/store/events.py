@@ -16,7 +16,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 NO_TIME = "0001-01-01T00:00:00Z"
 
 
-class Action(StrEnum):
+class V2Action(StrEnum):
     """The operation that caused an event."""
 
     GET = "get"
@@ -68,10 +68,10 @@ class NodeView:
 
 
 @dataclass(slots=True)
-class Event:
+class V2Event:
     """An action on a key. `etcd_index` is the store index at that time; it is not part of the JSON."""
 
-    action: Action
+    action: V2Action
     node: NodeView
     prev_node: NodeView | None = None
     is_refresh: bool = False
@@ -85,7 +85,7 @@ class Event:
     @property
     def is_created(self) -> bool:
         """Whether the key did not exist before."""
-        return self.action is Action.CREATE or (self.action is Action.SET and self.prev_node is None)
+        return self.action is V2Action.CREATE or (self.action is V2Action.SET and self.prev_node is None)
 
     def fields(self) -> dict[str, object]:
         """Return the event as a JSON object for the stored history."""
@@ -97,7 +97,7 @@ class Event:
         return fields
 
 
-def parse_event(fields: object) -> Event:
+def parse_event(fields: object) -> V2Event:
     """Parse an event from a JSON object in the stored history.
 
     Raises:
@@ -106,11 +106,11 @@ def parse_event(fields: object) -> Event:
     if not isinstance(fields, dict):
         raise MalformedEvent(f"an event is {fields!r}")
     try:
-        action = Action(str(fields.get("action")))
+        action = V2Action(str(fields.get("action")))
     except ValueError as error:
         raise MalformedEvent(str(error)) from error
     prev_node = fields.get("prevNode")
-    return Event(
+    return V2Event(
         action,
         _parse_node(fields.get("node")),
         None if prev_node is None else _parse_node(prev_node),

@@ -9,24 +9,24 @@ from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from etcdpy.api.v2.store.errors import Code, V2Error
-from etcdpy.api.v2.store.events import Action
+from etcdpy.api.v2.store.errors import V2Code, V2Error
+from etcdpy.api.v2.store.events import V2Action
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from etcdpy.api.v2.store.events import Event
+    from etcdpy.api.v2.store.events import V2Event
 
 CAPACITY = 1000
 
 
-class History:
+class V2History:
     """A ring buffer of events in the order of their indexes."""
 
-    def __init__(self, events: Iterable[Event] = ()) -> None:
-        self._events: deque[Event] = deque(events, maxlen=CAPACITY)
+    def __init__(self, events: Iterable[V2Event] = ()) -> None:
+        self._events: deque[V2Event] = deque(events, maxlen=CAPACITY)
 
-    def __iter__(self) -> Iterator[Event]:
+    def __iter__(self) -> Iterator[V2Event]:
         return iter(self._events)
 
     def __len__(self) -> int:
@@ -42,12 +42,12 @@ class History:
         """Index of the newest event, 0 if the history is empty."""
         return self._events[-1].index if self._events else 0
 
-    def add(self, event: Event) -> Event | None:
+    def add(self, event: V2Event) -> V2Event | None:
         dropped = self._events[0] if len(self._events) == CAPACITY else None
         self._events.append(event)
         return dropped
 
-    def scan(self, key: str, recursive: bool, index: int) -> Event | None:
+    def scan(self, key: str, recursive: bool, index: int) -> V2Event | None:
         """Return the first event at or after `index` that a watcher of `key` would receive.
 
         Raises:
@@ -55,7 +55,7 @@ class History:
         """
         if index < self.start_index:
             cause = f"the requested history has been cleared [{self.start_index}/{index}]"
-            raise V2Error(Code.EVENT_INDEX_CLEARED, cause)
+            raise V2Error(V2Code.EVENT_INDEX_CLEARED, cause)
         if index > self.last_index:
             return None
         prefix = key if key.endswith("/") else key + "/"
@@ -65,10 +65,10 @@ class History:
         return None
 
 
-def _matches(event: Event, key: str, prefix: str | None) -> bool:
+def _matches(event: V2Event, key: str, prefix: str | None) -> bool:
     if event.node.key == key or (prefix is not None and event.node.key.startswith(prefix)):
         return True
-    is_deleted = event.action in (Action.DELETE, Action.EXPIRE)
+    is_deleted = event.action in (V2Action.DELETE, V2Action.EXPIRE)
     prev_node = event.prev_node
     # Deleting a directory notifies the watchers of all keys in it. Like etcd, this uses a plain prefix match,
     # so `/ab` counts as being inside `/a`.

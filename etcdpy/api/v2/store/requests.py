@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from etcdpy.api.v2.store.events import Event
-    from etcdpy.api.v2.store.store import Store
+    from etcdpy.api.v2.store.events import V2Event
+    from etcdpy.api.v2.store.store import V2Store
     from etcdpy.proto.etcdserver_pb2 import Request
 
 # The directory of the clients' keys.
@@ -15,16 +14,7 @@ KEYS_ROOT = "/1"
 SYNC = "SYNC"
 
 
-@dataclass(frozen=True, slots=True)
-class Get:
-    """A read of the local store."""
-
-    path: str
-    recursive: bool = False
-    is_sorted: bool = False
-
-
-def apply_request(store: Store, request: Request) -> Event | None:
+def apply_request(store: V2Store, request: Request) -> V2Event | None:
     """Apply a request and return its event. SYNC deletes expired keys and returns None.
 
     Raises:
@@ -50,7 +40,7 @@ def apply_request(store: Store, request: Request) -> Event | None:
             return None
 
 
-def _put(store: Store, request: Request) -> Event:
+def _put(store: V2Store, request: Request) -> V2Event:
     path, value, expire_ns, refresh = request.Path, request.Val, request.Expiration, request.Refresh
     is_compared = bool(request.PrevIndex or request.PrevValue)
     if request.HasField("PrevExist") and not request.PrevExist:

@@ -17,7 +17,7 @@ from etcdpy.state.cluster.member import go_json
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.api.v2.store.events import Event
+    from etcdpy.api.v2.store.events import V2Event
 
 META_KEY = b"meta"
 _NODE, _EVENT = b"n", b"e"
@@ -27,7 +27,7 @@ class CorruptRows(CorruptExtension):
     """The rows of the bucket are malformed or inconsistent."""
 
 
-class Rows(Protocol):
+class V2Rows(Protocol):
     """The interface of a bucket."""
 
     def put(self, key: bytes, value: bytes) -> None:
@@ -43,7 +43,7 @@ class Rows(Protocol):
 class RowWriter:
     """Writes each change of the store to the bucket."""
 
-    def __init__(self, rows: Rows, next_row: int = 1) -> None:
+    def __init__(self, rows: V2Rows, next_row: int = 1) -> None:
         self._rows = rows
         self._next_row = next_row
 
@@ -60,7 +60,7 @@ class RowWriter:
         """Delete the row of a node."""
         self._rows.delete(_NODE + node.row.to_bytes(8, "big"))
 
-    def save_event(self, event: Event, dropped: Event | None) -> None:
+    def save_event(self, event: V2Event, dropped: V2Event | None) -> None:
         """Write a new event and its index, and delete the event that the history has dropped."""
         self._rows.put(_EVENT + event.index.to_bytes(8, "big"), go_json(event.fields()))
         if dropped is not None:
@@ -72,7 +72,7 @@ class RowWriter:
         self._rows.put(META_KEY, go_json({"index": index, "nextRow": self._next_row}))
 
 
-def read_rows(rows: Rows) -> tuple[int, list[Node], list[Event], int]:
+def read_rows(rows: V2Rows) -> tuple[int, list[Node], list[V2Event], int]:
     """Return the index, the nodes in the order of creation, the events and the next free row number.
 
     The parents of the nodes are not set.
@@ -82,7 +82,7 @@ def read_rows(rows: Rows) -> tuple[int, list[Node], list[Event], int]:
     """
     index, next_row = 0, 1
     nodes: list[Node] = []
-    events: list[Event] = []
+    events: list[V2Event] = []
     try:
         for key, value in rows.items():
             fields = json.loads(value)

@@ -12,13 +12,13 @@ import itertools
 import posixpath
 from typing import TYPE_CHECKING
 
-from etcdpy.api.v2.store.errors import Code, StoreFault, V2Error
-from etcdpy.api.v2.store.events import SECOND_NS, Action, Event, NodeView
-from etcdpy.api.v2.store.history import History
+from etcdpy.api.v2.store.errors import StoreFault, V2Code, V2Error
+from etcdpy.api.v2.store.events import SECOND_NS, NodeView, V2Action, V2Event
+from etcdpy.api.v2.store.history import V2History
 from etcdpy.api.v2.store.node import Node
-from etcdpy.api.v2.store.rows import CorruptRows, Rows, RowWriter, read_rows
+from etcdpy.api.v2.store.rows import CorruptRows, RowWriter, V2Rows, read_rows
 from etcdpy.api.v2.store.stats import Stats
-from etcdpy.api.v2.store.watchers import Watcher, Watchers
+from etcdpy.api.v2.store.watchers import V2Watcher, Watchers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,10 +32,10 @@ EXPIRE_NS_MIN = 946_684_800 * SECOND_NS
 STALE_DEADLINES_MAX = 1000
 
 
-class Store:
+class V2Store:
     """A tree of keys, its history and its watchers."""
 
-    def __init__(self, rows: Rows, now_ns: Callable[[], int], watchers: Watchers | None = None) -> None:
+    def __init__(self, rows: V2Rows, now_ns: Callable[[], int], watchers: Watchers | None = None) -> None:
         self._now_ns = now_ns
         self.watchers = Watchers() if watchers is None else watchers
         self.stats = Stats()
@@ -43,7 +43,7 @@ class Store:
         for path in ROOTS:
             self._add_node(Node(path, 0, 0, value=None, parent=self._root))
         self.index, nodes, events, next_row = read_rows(rows)
-        self.history = History(events)
+        self.history = V2History(events)
         self._writer = RowWriter(rows, next_row)
         # Nodes with a TTL, and a heap of their deadlines. Outdated entries of the heap are skipped.
         self._expiring: set[Node] = set()
@@ -69,7 +69,7 @@ class Store:
 
     # Reading.
 
-    def get(self, path: str, *, recursive: bool = False, is_sorted: bool = False) -> Event:
+    def get(self, path: str, *, recursive: bool = False, is_sorted: bool = False) -> V2Event:
         """Read a key or a directory."""
         with self.stats.counting("gets"):
             node = self._find(normalize_path(path))
@@ -81,9 +81,9 @@ class Store:
             except RecursionError:
                 # Only Go members allow clients to create such directories.
                 raise StoreFault(f"{path} is nested too deeply to be listed") from None
-        return Event(Action.GET, view, etcd_index=self.index)
+        return V2Event(V2Action.GET, view, etcd_index=self.index)
 
-    def watch(self, path: str, *, recursive: bool, stream: bool, since_index: int = 0) -> Watcher:
+    def watch(self, path: str, *, recursive: bool, stream: bool, since_index: int = 0) -> V2Watcher:
         """Watch a path for one event, or for all events if `stream` is set.
 
         The watch starts at `since_index`, or at the next event if that is 0. If the history contains a
@@ -96,7 +96,7 @@ class Store:
         except V2Error as error:
             error.index = self.index
             raise
-        watcher = Watcher(
+        watcher = V2Watcher(
             self.watchers,
             key,
             recursive=recursive,
@@ -114,7 +114,7 @@ class Store:
 
     def set(
         self, path: str, value: str, *, is_dir: bool = False, expire_ns: int = 0, refresh: bool = False
-    ) -> Event:
+    ) -> V2Event:
         """Create or replace a key."""
         path = normalize_path(path)
         with self.stats.counting("sets"):
@@ -126,32 +126,36 @@ class Store:
             prev_node = None
             if before is not None:
                 prev_node = before.view(self._now_ns())
-            event = self._create(path, value, is_dir, Action.SET, expire_ns, replace=True)
+            event = self._create(path, value, is_dir, V2Action.SET, expire_ns, replace=True)
         event.prev_node = prev_node
         event.is_refresh = refresh
         return self._publish(event)
 
     def create(
         self, path: str, value: str, *, is_dir: bool = False, unique: bool = False, expire_ns: int = 0
-    ) -> Event:
+    ) -> V2Event:
         """Create a key. With `unique`, the key is created inside `path` and named by its index."""
         with self.stats.counting("create"):
             if unique:
                 path = f"{path}/{self.index + 1:020}"
-            event = self._create(normalize_path(path), value, is_dir, Action.CREATE, expire_ns, replace=False)
+            event = self._create(
+                normalize_path(path), value, is_dir, V2Action.CREATE, expire_ns, replace=False
+            )
         return self._publish(event)
 
-    def update(self, path: str, value: str, *, expire_ns: int = 0, refresh: bool = False) -> Event:
+    def update(self, path: str, value: str, *, expire_ns: int = 0, refresh: bool = False) -> V2Event:
         """Change the value and the TTL of an existing key."""
         path = normalize_path(path)
         self._check_writable(path, "update")
         with self.stats.counting("update"):
             node = self._find(path)
             if node.is_dir and value:
-                raise V2Error(Code.NOT_FILE, path, self.index)
+                raise V2Error(V2Code.NOT_FILE, path, self.index)
         if node.is_dir:
-            raise StoreFault(f"nodePath {path} : {V2Error(Code.NOT_FILE, '')}")
-        return self._replace_value(Action.UPDATE, node, node.value if refresh else value, expire_ns, refresh)
+            raise StoreFault(f"nodePath {path} : {V2Error(V2Code.NOT_FILE, '')}")
+        return self._replace_value(
+            V2Action.UPDATE, node, node.value if refresh else value, expire_ns, refresh
+        )
 
     def compare_and_swap(
         self,
@@ -162,7 +166,7 @@ class Store:
         *,
         expire_ns: int = 0,
         refresh: bool = False,
-    ) -> Event:
+    ) -> V2Event:
         """Change a key if its value and index match. An empty value and index 0 always match."""
         path = normalize_path(path)
         self._check_writable(path, "compareAndSwap")
@@ -170,31 +174,31 @@ class Store:
             node = self._find_file(path)
             self._compare(node, prev_value, prev_index)
         new_value = node.value if refresh else value
-        return self._replace_value(Action.COMPARE_AND_SWAP, node, new_value, expire_ns, refresh)
+        return self._replace_value(V2Action.COMPARE_AND_SWAP, node, new_value, expire_ns, refresh)
 
-    def delete(self, path: str, *, is_dir: bool = False, recursive: bool = False) -> Event:
+    def delete(self, path: str, *, is_dir: bool = False, recursive: bool = False) -> V2Event:
         """Delete a key. `is_dir` also allows an empty directory, and `recursive` allows any directory."""
         path = normalize_path(path)
         self._check_writable(path, "delete")
         with self.stats.counting("delete"):
             node = self._find(path)
             if node.is_dir and not (is_dir or recursive):
-                raise V2Error(Code.NOT_FILE, path, self.index)
+                raise V2Error(V2Code.NOT_FILE, path, self.index)
             if node.children and not recursive:
-                raise V2Error(Code.DIRECTORY_NOT_EMPTY, path, self.index)
-        return self._remove(Action.DELETE, node)
+                raise V2Error(V2Code.DIRECTORY_NOT_EMPTY, path, self.index)
+        return self._remove(V2Action.DELETE, node)
 
-    def compare_and_delete(self, path: str, prev_value: str, prev_index: int) -> Event:
+    def compare_and_delete(self, path: str, prev_value: str, prev_index: int) -> V2Event:
         """Delete a key if its value and index match."""
         path = normalize_path(path)
         with self.stats.counting("compareAndDelete"):
             node = self._find(path)
         if node.is_dir:
-            raise V2Error(Code.NOT_FILE, path, self.index)
+            raise V2Error(V2Code.NOT_FILE, path, self.index)
         self._compare(node, prev_value, prev_index)
-        return self._remove(Action.COMPARE_AND_DELETE, node)
+        return self._remove(V2Action.COMPARE_AND_DELETE, node)
 
-    def delete_expired(self, cutoff_ns: int) -> list[Event]:
+    def delete_expired(self, cutoff_ns: int) -> list[V2Event]:
         """Delete all keys that have expired at the given time, in the order of their expiration."""
         events = []
         while self._deadlines:
@@ -205,28 +209,30 @@ class Store:
             if expire_ns > cutoff_ns:
                 break
             self.stats.counts["expireCount"] += 1
-            events.append(self._remove(Action.EXPIRE, node))
+            events.append(self._remove(V2Action.EXPIRE, node))
         return events
 
-    def record_membership_change(self, action: Action, path: str, value: str | None = "") -> None:
+    def record_membership_change(self, action: V2Action, path: str, value: str | None = "") -> None:
         """Publish an event for a membership change without storing anything in the tree.
 
         A `value` of None means a directory.
         """
-        name = {Action.SET: "sets", Action.UPDATE: "update", Action.DELETE: "delete"}.get(action, "create")
+        name = {V2Action.SET: "sets", V2Action.UPDATE: "update", V2Action.DELETE: "delete"}.get(
+            action, "create"
+        )
         self.stats.count_success(name)
         next_index = self.index + 1
         node = NodeView(path, next_index, next_index, value, is_dir=value is None)
-        if action is Action.DELETE:
+        if action is V2Action.DELETE:
             node.value = None
-        self._publish(Event(action, node))
+        self._publish(V2Event(action, node))
 
     # Helpers.
 
     def _check_writable(self, path: str, what: str) -> None:
         if path in _READ_ONLY:
             self.stats.count_success(what)
-            raise V2Error(Code.ROOT_READ_ONLY, "/", self.index)
+            raise V2Error(V2Code.ROOT_READ_ONLY, "/", self.index)
 
     def _find(self, path: str) -> Node:
         node = self._root
@@ -234,10 +240,10 @@ class Store:
             if not name:
                 return node
             if node.children is None:
-                raise V2Error(Code.NOT_DIRECTORY, node.path, self.index)
+                raise V2Error(V2Code.NOT_DIRECTORY, node.path, self.index)
             child = node.children.get(name)
             if child is None:
-                raise V2Error(Code.KEY_NOT_FOUND, posixpath.join(node.path, name), self.index)
+                raise V2Error(V2Code.KEY_NOT_FOUND, posixpath.join(node.path, name), self.index)
             node = child
         return node
 
@@ -245,14 +251,14 @@ class Store:
         try:
             return self._find(path)
         except V2Error as error:
-            if error.code is not Code.KEY_NOT_FOUND:
+            if error.code is not V2Code.KEY_NOT_FOUND:
                 raise
             return None
 
     def _find_file(self, path: str) -> Node:
         node = self._find(path)
         if node.is_dir:
-            raise V2Error(Code.NOT_FILE, path, self.index)
+            raise V2Error(V2Code.NOT_FILE, path, self.index)
         return node
 
     def _compare(self, node: Node, prev_value: str, prev_index: int) -> None:
@@ -266,7 +272,7 @@ class Store:
             cause = index_cause
         else:
             cause = value_cause if index_matches else f"{value_cause} {index_cause}"
-        raise V2Error(Code.TEST_FAILED, cause, self.index)
+        raise V2Error(V2Code.TEST_FAILED, cause, self.index)
 
     def _ensure_directory(self, path: str) -> Node:
         """Return a directory. Create it and its parents if they do not exist."""
@@ -283,15 +289,15 @@ class Store:
                 self._add_node(child)
                 self._writer.save_node(child)
             elif not child.is_dir:
-                raise V2Error(Code.NOT_DIRECTORY, child.path, self.index)
+                raise V2Error(V2Code.NOT_DIRECTORY, child.path, self.index)
             node = child
         return node
 
     def _create(
-        self, path: str, value: str, is_dir: bool, action: Action, expire_ns: int, *, replace: bool
-    ) -> Event:
+        self, path: str, value: str, is_dir: bool, action: V2Action, expire_ns: int, *, replace: bool
+    ) -> V2Event:
         if path in _READ_ONLY:
-            raise V2Error(Code.ROOT_READ_ONLY, "/", self.index)
+            raise V2Error(V2Code.ROOT_READ_ONLY, "/", self.index)
         if expire_ns < EXPIRE_NS_MIN:
             expire_ns = 0
         parent = self._ensure_directory(path.rpartition("/")[0])
@@ -299,35 +305,37 @@ class Store:
         before = parent.children.get(path.rpartition("/")[2])
         if before is not None:
             if not replace:
-                raise V2Error(Code.NODE_EXISTS, path, self.index)
+                raise V2Error(V2Code.NODE_EXISTS, path, self.index)
             if before.is_dir:
-                raise V2Error(Code.NOT_FILE, path, self.index)
+                raise V2Error(V2Code.NOT_FILE, path, self.index)
             self._detach(before)
         next_index = self.index + 1
         node = Node(path, next_index, next_index, value=None if is_dir else value, parent=parent)
         self._add_node(node)
         self._set_expiry(node, expire_ns)
         self._writer.save_node(node)
-        return Event(action, node.view(self._now_ns()))
+        return V2Event(action, node.view(self._now_ns()))
 
-    def _replace_value(self, action: Action, node: Node, value: str, expire_ns: int, refresh: bool) -> Event:
+    def _replace_value(
+        self, action: V2Action, node: Node, value: str, expire_ns: int, refresh: bool
+    ) -> V2Event:
         prev_node = node.view(self._now_ns())
         node.value = value
         node.modified_index = self.index + 1
         self._set_expiry(node, expire_ns)
         self._writer.save_node(node)
-        return self._publish(Event(action, node.view(self._now_ns()), prev_node, refresh))
+        return self._publish(V2Event(action, node.view(self._now_ns()), prev_node, refresh))
 
-    def _remove(self, action: Action, node: Node) -> Event:
+    def _remove(self, action: V2Action, node: Node) -> V2Event:
         prev_node = node.view(self._now_ns())
         deleted = NodeView(node.path, self.index + 1, node.created_index, is_dir=node.is_dir)
-        event = Event(action, deleted, prev_node, etcd_index=self.index + 1)
+        event = V2Event(action, deleted, prev_node, etcd_index=self.index + 1)
         for one in (*node.descendants(), node):
             self.watchers.notify_path(event, one.path, is_deleted=True)
             self._detach(one)
         return self._publish(event)
 
-    def _publish(self, event: Event) -> Event:
+    def _publish(self, event: V2Event) -> V2Event:
         """Increment the index, add the event to the history and notify the watchers."""
         self.index += 1
         assert event.index == self.index, f"an event of {event.index} at {self.index}"

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.api.v2.store.events import Event
+    from etcdpy.api.v2.store.events import V2Event
 
 # Maximum number of events queued for a slow client. The watch ends when the queue overflows.
 PENDING_EVENTS_MAX = 100
@@ -23,7 +23,7 @@ def _do_nothing() -> None:
     """Default callback."""
 
 
-class Watcher:
+class V2Watcher:
     """A watch of one client. `on_event` is called when an event is queued or the watch has ended.
 
     Attributes:
@@ -48,10 +48,10 @@ class Watcher:
         self.since_index = since_index
         self.start_index = start_index
         self.is_removed = False
-        self.events: deque[Event] = deque()
+        self.events: deque[V2Event] = deque()
         self.on_event: Callable[[], None] = _do_nothing
 
-    def add_event(self, event: Event) -> None:
+    def add_event(self, event: V2Event) -> None:
         """Queue an event. If the queue is full, end the watch."""
         if len(self.events) < PENDING_EVENTS_MAX:
             self.events.append(event)
@@ -71,14 +71,14 @@ class Watchers:
     """All watchers of a store. They are kept when a snapshot replaces the store."""
 
     def __init__(self) -> None:
-        self._by_key: dict[str, list[Watcher]] = {}
+        self._by_key: dict[str, list[V2Watcher]] = {}
         self.count = 0
 
-    def add(self, watcher: Watcher) -> None:
+    def add(self, watcher: V2Watcher) -> None:
         self._by_key.setdefault(watcher.key, []).append(watcher)
         self.count += 1
 
-    def remove(self, watcher: Watcher) -> None:
+    def remove(self, watcher: V2Watcher) -> None:
         """Remove a watcher. Does nothing if it has been removed before."""
         watchers = self._by_key.get(watcher.key, [])
         if watcher in watchers:
@@ -87,7 +87,7 @@ class Watchers:
             if not watchers:
                 del self._by_key[watcher.key]
 
-    def notify(self, event: Event) -> None:
+    def notify(self, event: V2Event) -> None:
         """Pass an event to the watchers of its key and of the directories above it."""
         if not self._by_key:
             return
@@ -97,7 +97,7 @@ class Watchers:
             path = f"{path}/{name}"
             self.notify_path(event, path)
 
-    def notify_path(self, event: Event, path: str, *, is_deleted: bool = False) -> None:
+    def notify_path(self, event: V2Event, path: str, *, is_deleted: bool = False) -> None:
         """Pass an event to the watchers of `path`.
 
         `is_deleted` means that the event deleted this path.
