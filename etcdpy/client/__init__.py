@@ -1,9 +1,33 @@
-"""Client library for etcd: `Client` for threads, `AsyncClient` for asyncio. See `docs/program/client.md`.
+"""Client library for etcd 3.4 and later: `Client` for threads, `AsyncClient` for asyncio.
 
-It does not use the server's code, and works with etcd 3.4 and later.
+`docs/program/client.md` is the manual. A method builds a protobuf request, `transport.caller` sends it with
+failover and retries, and `results` converts the response.
+
+    client                  the two clients, assembled from API groups whose base class is in `base`
+    kv, auth, cluster       the methods of the KV, Auth, Cluster and Maintenance services
+    op, compare, keys       build requests, transaction conditions and key ranges; `paging` reads large ranges
+    lease, lease_stream     leases; their background renewal, and the rule for when a lease is held
+    watch/                  watches that resume at another member
+    view/, view_calls       local mappings that follow a key range; the methods that open them
+    recipes/                locks, elections, semaphores, work queues, discovery and `transact`
+    transport/              endpoints, retries, tokens, TLS and forks
+    results, errors, rpcs   result types; exceptions; the table of RPCs and which are safe to retry
+    settings, environment   connection settings; reading them from `ETCDCTL_*` (rules in `etcdctl_settings`)
+    namespace, arguments    a key prefix for all requests; validation of timeouts and TTLs
+    sync_async              turns one coroutine into a blocking and an awaitable method
+
+Invariants:
+
+- Each operation is written once, as a coroutine that awaits only its transport, and serves both clients.
+- A write that may have taken effect is sent again only if its conditions make that harmless. Otherwise its
+  error has `maybe_applied`.
+- A watch loses and repeats no event. A lease or lock never counts as held after the cluster has expired it.
+- Nothing here imports the server, its configuration or its logging.
 
 Names are imported on first use (PEP 562), so a program such as `etcdpyctl` loads only the parts that it
 needs. Type checkers read the import statements below; at run time, `_NAMES` is used instead.
+
+Start with `sync_async.py`, then `transport/caller.py`.
 """
 
 from __future__ import annotations

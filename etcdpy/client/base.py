@@ -5,26 +5,24 @@ from __future__ import annotations
 import copy
 import functools
 import inspect
+import math
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from etcdpy.client.arguments import checked_timeout
+from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.caller import DEFAULT, Caller, Timeout
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Awaitable, Callable
     from typing import Self
 
-    from google.protobuf.message import Message
-
     from etcdpy.client.op import Operation
-    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
+    from etcdpy.client.rpcs import Request, Response, ServerStreamRpc, UnaryRpc
 
 P = ParamSpec("P")
 T = TypeVar("T")
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 
 
 class Calls:
@@ -160,6 +158,28 @@ class Calls:
         endpoint: str | None = None,
     ) -> AsyncIterator[Response]:
         return self._caller.receive(rpc, request, timeout=timeout, endpoint=endpoint or self._endpoint)
+
+    async def _retry(
+        self,
+        call: Callable[[], Awaitable[T]],
+        may_retry: Callable[[EtcdError], bool],
+        *,
+        pause_s: float = 0.0,
+        retries_max: float = math.inf,
+    ) -> T:
+        """Repeat idempotent work while `may_retry` accepts its error. Each attempt has a new timeout.
+
+        `Caller` retries one RPC within one timeout. This loop lets a recipe outlast that timeout.
+        """
+        while True:
+            try:
+                return await call()
+            except EtcdError as error:
+                if retries_max <= 0 or not may_retry(error):
+                    raise
+            retries_max -= 1
+            if pause_s:
+                await self._caller.transport.sleep(pause_s)
 
 
 def operation_method(build: Callable[P, Operation[T]]) -> sync_or_async[Calls, P, T]:

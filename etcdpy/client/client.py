@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from etcdpy.client.auth import AuthCalls
 from etcdpy.client.cluster import ClusterCalls
 from etcdpy.client.kv import KvCalls
-from etcdpy.client.lease_stream import LeaseStream
 from etcdpy.client.recipes.election import AsyncElection, Election
 from etcdpy.client.recipes.lock import AsyncLock, Lock
 from etcdpy.client.recipes.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
@@ -19,11 +18,9 @@ from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
-from etcdpy.client.watch.stream import WatchStream
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
-    from types import TracebackType
     from typing import Self, Unpack
 
     from etcdpy.client.keys import Key
@@ -39,6 +36,28 @@ _TIMEOUT_S: Final = 10.0
 
 class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
     """Combines all API groups, which share one `Caller`."""
+
+    _transport: SyncTransport | AsyncTransport
+
+    def __init__(
+        self,
+        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
+        *,
+        user: str | None = None,
+        password: str | None = None,
+        tls: Tls | None = None,
+        timeout: float | None = _TIMEOUT_S,
+        settings: Settings | None = None,
+    ) -> None:
+        settings = _merge_settings(
+            settings, endpoints=endpoints, user=user, password=password, tls=tls, timeout=timeout
+        )
+        self._transport = (AsyncTransport if isinstance(self, AsyncMixin) else SyncTransport)(settings)
+        self._bind(Caller(settings, self._transport))
+        if settings.follow_members is not None:
+            from etcdpy.client.transport.member_follower import MemberFollower
+
+            self._transport.on_channel = MemberFollower(self._caller, settings.follow_members).start
 
     @classmethod
     def from_env(cls, **settings: Unpack[SettingsArguments]) -> Self:
@@ -59,15 +78,6 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         create: Callable[..., Self] = cls
         return create(settings=read_settings(settings))
 
-    def _bind(self, caller: Caller) -> None:
-        self._caller = caller
-        self._watch_stream = WatchStream(caller)
-        self._lease_stream = LeaseStream(caller)
-        if caller.settings.follow_members is not None:
-            from etcdpy.client.transport.member_follower import MemberFollower
-
-            caller.transport.on_channel = MemberFollower(caller, caller.settings.follow_members).start
-
     def _close_streams(self) -> None:
         self._caller.is_closed = True
         self._watch_stream.close()
@@ -86,26 +96,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         ValueError: an argument contradicts a value that was set in `settings`.
     """
 
-    def __init__(
-        self,
-        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
-        *,
-        user: str | None = None,
-        password: str | None = None,
-        tls: Tls | None = None,
-        timeout: float | None = _TIMEOUT_S,
-        settings: Settings | None = None,
-    ) -> None:
-        settings = _merge_settings(
-            settings,
-            endpoints=endpoints,
-            user=user,
-            password=password,
-            tls=tls,
-            timeout=timeout,
-        )
-        self._transport = SyncTransport(settings)
-        self._bind(Caller(settings, self._transport))
+    _transport: SyncTransport
 
     def lock(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None) -> Lock:
         """Return a lock with this name, shared by all clients. No request is sent yet.
@@ -191,9 +182,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: object, error: object, trace: object) -> None:
         self.close()
 
 
@@ -204,26 +193,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         endpoints, user, password, tls, timeout, settings: as for `Client`.
     """
 
-    def __init__(
-        self,
-        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
-        *,
-        user: str | None = None,
-        password: str | None = None,
-        tls: Tls | None = None,
-        timeout: float | None = _TIMEOUT_S,
-        settings: Settings | None = None,
-    ) -> None:
-        settings = _merge_settings(
-            settings,
-            endpoints=endpoints,
-            user=user,
-            password=password,
-            tls=tls,
-            timeout=timeout,
-        )
-        self._transport = AsyncTransport(settings)
-        self._bind(Caller(settings, self._transport))
+    _transport: AsyncTransport
 
     def lock(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None) -> AsyncLock:
         """Return a lock with this name, shared by all clients. No request is sent yet.
@@ -310,9 +280,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, kind: object, error: object, trace: object) -> None:
         await self.close()
 
 

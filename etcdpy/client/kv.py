@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
 import grpc
@@ -12,7 +13,8 @@ from etcdpy.client import op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.keys import Key, KeyRange, Keys, bounds
+from etcdpy.client.keys import Key, Keys, bounds
+from etcdpy.client.paging import read_pages
 from etcdpy.client.results import KeyValue, PutResult, key_value
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.retry import is_stream_interrupted
@@ -145,21 +147,14 @@ class KvCalls(Calls):
     async def _pages(
         self, keys: Keys, *, page_size: int, revision: int, serializable: bool, keys_only: bool
     ) -> AsyncIterator[KeyValue]:
-        start, end = bounds(keys)
-        while True:
-            page = await self._run(
-                op.get(
-                    KeyRange(start, end) if end else start,
-                    limit=page_size,
-                    revision=revision,
-                    sort_by="key",
-                    serializable=serializable,
-                    keys_only=keys_only,
-                )
-            )
-            for kv in page.kvs:
-                yield kv
-            if not page.more:
-                return
-            revision = revision or page.header.revision
-            start = page.kvs[-1].key + b"\0"
+        first = op.get(
+            keys,
+            limit=page_size,
+            revision=revision,
+            sort_by="key",
+            serializable=serializable,
+            keys_only=keys_only,
+        )
+        async for page in read_pages(partial(self._send, rpcs.RANGE), first.request):
+            for message in page.kvs:
+                yield key_value(message)

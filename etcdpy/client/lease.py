@@ -14,13 +14,17 @@ from etcdpy.client.base import Calls
 from etcdpy.client.errors import Cancelled, ForkError, LeaseNotFound
 from etcdpy.client.lease_stream import RENEWALS_PER_TTL, TEXT_NOT_FOUND, WAIT_S_MAX, LeaseHandle, LeaseStream
 from etcdpy.client.op import SupportsLease, lease_id
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async, sync_or_async_resource
+from etcdpy.client.sync_async import (
+    AsyncMixin,
+    AsyncResource,
+    SyncResource,
+    sync_or_async,
+    sync_or_async_resource,
+)
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from types import TracebackType
-    from typing import Self
 
 # A receipt key records that a write was applied. It outlives the write by at least 90 s, which is longer than
 # retries at five members take.
@@ -122,6 +126,9 @@ class BaseLease:
         """Revoke the lease and delete its keys. Nothing happens if it is lost already."""
         await self._revoke()
 
+    async def _exit(self, error: BaseException | None) -> None:
+        await self._revoke()
+
     async def _revoke(self, *, repeatable: bool = False) -> None:
         self._handle.is_given_up = True
         self._stream.remove(self._handle)
@@ -138,28 +145,12 @@ class BaseLease:
         self._handle.is_revoked = True
 
 
-class Lease(BaseLease, SyncMixin):
+class Lease(BaseLease, SyncResource):
     """A lease that is renewed in the background. Leaving its `with` block revokes it."""
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        run_sync(self._revoke())
-
-
-class AsyncLease(BaseLease, AsyncMixin):
+class AsyncLease(BaseLease, AsyncResource):
     """A lease that is renewed in the background. Leaving its `async with` block revokes it."""
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._revoke()
 
 
 class LeaseCalls(Calls):

@@ -30,7 +30,6 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.client.recipes.waiting_line import Claim, LineEntry
     from etcdpy.client.transport import Condition
     from etcdpy.client.transport.caller import Caller
 
@@ -100,17 +99,6 @@ class ReceiptLease:
     uses: int = 0
 
 
-@dataclass(slots=True)
-class LateWrites:
-    """Tracks writes of a lock or election key that got no response, and may still be applied."""
-
-    until: float = 0.0
-    """The time on the monotonic clock at which the client stops watching for these writes."""
-    values: set[bytes] = field(default_factory=set)
-    claimed_revision: int = 0
-    """The key's creation revision in the last claim, whose holder may have dropped the `Lock` object."""
-
-
 class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]):
     """Renews all leases of a client, three times per TTL."""
 
@@ -119,13 +107,6 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         self._leases: dict[int, LeaseState] = {}
         self._released: WeakValueDictionary[int, LeaseState] = WeakValueDictionary()
         """Released leases, which are no longer renewed but are held for the rest of their TTL."""
-        self.claims: WeakValueDictionary[tuple[int, bytes], object] = WeakValueDictionary()
-        """The claim that uses each lock or election key, by lease id and prefix."""
-        self.late_writes: dict[tuple[int, bytes], LateWrites] = {}
-        """Writes of lock and election keys that a member may still apply, by lease id and prefix."""
-        self.waiting: dict[Claim, LineEntry] = {}
-        """The claims that have not become owners and whose keys have not been removed yet."""
-        self.is_closing = False
         self.receipts = ReceiptLease()
         self._sent_at: dict[int, deque[float]] = {}
         """The send times of the unanswered renewals on this stream, by lease id."""
@@ -250,9 +231,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def after_fork(self) -> None:
         """Forget the parent's leases, without running their callbacks."""
         super().after_fork()
-        self._leases, self._is_timer_running, self.late_writes = {}, False, {}
-        self._released, self.claims = WeakValueDictionary(), WeakValueDictionary()
-        self.waiting = {}
+        self._leases, self._released, self._is_timer_running = {}, WeakValueDictionary(), False
 
     # The timer.
 

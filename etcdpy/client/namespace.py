@@ -6,7 +6,7 @@ uses it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import prefix as keys_with_prefix
 from etcdpy.proto import election_pb2 as election
@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-Request = TypeVar("Request", bound="Message")
+    from etcdpy.client.rpcs import Request
+
 
 _FIRST_KEY: Final = b"\0"
 _TO_THE_END: Final = b"\0"

@@ -15,26 +15,18 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Generator, Iterator
-    from types import TracebackType
-
-
-class _AsyncContextManager(Protocol):
-    async def __aenter__(self) -> Any: ...
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None: ...
+    from typing import Self
 
 
 P = ParamSpec("P")
 T = TypeVar("T")
 S = TypeVar("S")
 SyncT = TypeVar("SyncT")
-AsyncT = TypeVar("AsyncT", bound=_AsyncContextManager)
+AsyncT = TypeVar("AsyncT", bound="AsyncResource")
 
 
 class _TwoFunctions:
@@ -77,6 +69,45 @@ class AsyncMixin:
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         _install_methods(cls, lambda method: method.awaitable)
+
+
+class _Resource:
+    """The hooks of a `with` block. The base class of a lock, lease or watch overrides them for both forms."""
+
+    __slots__ = ()
+
+    async def _enter(self) -> None:
+        """Start the block."""
+
+    async def _exit(self, error: BaseException | None) -> None:
+        """End the block, which has raised `error` unless that is None."""
+        raise NotImplementedError
+
+
+class SyncResource(_Resource, SyncMixin):
+    """A `SyncMixin` that supports `with`."""
+
+    __slots__ = ()
+
+    def __enter__(self) -> Self:
+        run_sync(self._enter())
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        run_sync(self._exit(error))
+
+
+class AsyncResource(_Resource, AsyncMixin):
+    """An `AsyncMixin` that supports `async with`."""
+
+    __slots__ = ()
+
+    async def __aenter__(self) -> Self:
+        await self._enter()
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        await self._exit(error)
 
 
 def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -152,7 +183,7 @@ class sync_or_async_resource(Generic[SyncT, AsyncT]):  # noqa: N801 - it is used
     """
 
     def __init__(self, sync_type: type[SyncT], async_type: type[AsyncT]) -> None:
-        self._types = (sync_type, async_type)
+        """The arguments exist only for type checkers."""
 
     def __call__(
         self, function: Callable[Concatenate[S, P], Coroutine[Any, Any, Any]]
@@ -204,8 +235,6 @@ class PendingResource(Coroutine[Any, Any, AsyncT], Generic[AsyncT]):
         await self._resource.__aenter__()
         return self._resource
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         assert self._resource is not None, "left before it was entered"
         await self._resource.__aexit__(kind, error, trace)

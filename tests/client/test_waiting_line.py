@@ -94,7 +94,7 @@ def test_close_ends_although_the_places_cannot_be_freed(server, monkeypatch):
     client = server.client(timeout=None)
     with ThreadPoolExecutor(1) as threads:
         waiter = threads.submit(enter, client, "queue")
-        eventually(lambda: any(claim.watch for claim in list(client._lease_stream.waiting)))
+        eventually(lambda: any(claim.watch for claim in list(client._claims.waiting)))
         server.pause()
         client.close()
         server.resume()

@@ -1,5 +1,14 @@
 """Coordination built on keys, leases and watches: locks, elections, semaphores, queues and discovery.
 
-Most recipes stand on `waiting_line`, in which each client writes a key and waits for those before it. The
-keys are compatible with those of earlier releases, and for locks, elections and discovery with etcd's.
+    waiting_line        the wait queue under most recipes: each client writes a key and waits for older keys
+    lock, election      `Lock` and `Election`; `lock_queue` writes their keys, one per lease
+    semaphore           `Semaphore`; `unique_entry` writes its keys and those of queue workers, one per claim
+    work_queue          `WorkQueue`: adding items, and listing and retrying dead letters
+    queue_item          the worker's side: taking, completing and returning an item
+    queue_keys          the stored keys of a queue, and the transactions that change them
+    queue_retries       the retry delay, and the format of dead letters
+    discovery           service registration and discovery
+    transaction         `client.transact`: optimistic read-modify-write
+
+The keys are compatible with those of earlier releases, and for locks, elections and discovery with etcd's.
 """

@@ -18,7 +18,7 @@ from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
 from etcdpy.client.keys import prefix
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.retry import PAUSE_MAX_S
 from etcdpy.client.view import AsyncView, BaseView, View
 from etcdpy.client.view.arguments import checked_name
@@ -139,6 +139,9 @@ class BaseRegistration:
         """
         await self._close()
 
+    async def _exit(self, error: BaseException | None) -> None:
+        await self._close()
+
     async def _open(self) -> Self:
         caller = self._client._caller
         deadline = caller.deadline(self._client._timeout)
@@ -218,24 +221,12 @@ class BaseRegistration:
         return revision
 
 
-class Registration(BaseRegistration, SyncMixin):
+class Registration(BaseRegistration, SyncResource):
     """An address that stays registered until this object or its client is closed, or the process ends."""
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(self, *_: object) -> None:
-        run_sync(self._close())
-
-
-class AsyncRegistration(BaseRegistration, AsyncMixin):
+class AsyncRegistration(BaseRegistration, AsyncResource):
     """An address that stays registered until this object or its client is closed, or the process ends."""
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._close()
 
 
 def _check_address(address: object) -> None:

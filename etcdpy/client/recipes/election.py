@@ -11,12 +11,10 @@ from etcdpy.client import op
 from etcdpy.client.errors import CompactedError, NotHeld
 from etcdpy.client.keys import as_bytes, prefix
 from etcdpy.client.recipes.lock_queue import QueueEntry
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async, sync_or_async_iterator
+from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async, sync_or_async_iterator
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator
-    from types import TracebackType
-    from typing import Self
 
     from etcdpy.client.results import Event, Header, KeyValue
 
@@ -99,25 +97,9 @@ def _apply_revision(events: deque[Event], candidates: dict[bytes, KeyValue]) -> 
             candidates[event.key] = event.kv
 
 
-class Election(BaseElection, SyncMixin):
+class Election(BaseElection, SyncResource):
     """An election. The client resigns when it exits the `with` block."""
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        run_sync(self._release())
-
-
-class AsyncElection(BaseElection, AsyncMixin):
+class AsyncElection(BaseElection, AsyncResource):
     """An election. The client resigns when it exits the `async with` block."""
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._release()

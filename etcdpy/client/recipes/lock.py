@@ -2,14 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from etcdpy.client.recipes.lock_queue import QueueEntry
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
-
-if TYPE_CHECKING:
-    from types import TracebackType
-    from typing import Self
+from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 
 
 class BaseLock(QueueEntry):
@@ -34,28 +28,13 @@ class BaseLock(QueueEntry):
         """Release the lock. Raises NotHeld if it was not acquired."""
         await self._withdraw(self._owned_claim() or self._held_claim())
 
+    async def _enter(self) -> None:
+        await self._acquire(b"", None)
 
-class Lock(BaseLock, SyncMixin):
+
+class Lock(BaseLock, SyncResource):
     """A lock that is held for the duration of a `with` block."""
 
-    def __enter__(self) -> Self:
-        run_sync(self._acquire(b"", None))
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        run_sync(self._release())
-
-
-class AsyncLock(BaseLock, AsyncMixin):
+class AsyncLock(BaseLock, AsyncResource):
     """A lock that is held for the duration of an `async with` block."""
-
-    async def __aenter__(self) -> Self:
-        await self._acquire(b"", None)
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._release()

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
-from etcdpy.client.lease_stream import LateWrites
-from etcdpy.client.recipes.waiting_line import Claim, LineCalls, LineEntry
+from etcdpy.client.recipes.waiting_line import Claim, ClaimRegistry, LateWrites, LineCalls, LineEntry
 from etcdpy.foundation.deprecated import add_aliases
 
 if TYPE_CHECKING:
@@ -58,12 +57,12 @@ class QueueEntry(LineEntry):
     def _reserve_key(self, claim: Claim) -> Claim:
         """Reserve the lease's key for `claim` unless it is taken. Return the claim that reserved the key."""
         assert claim.lease is not None
-        stream, name = claim.lease._stream, self._name_in_client(claim.lease)
-        with stream.lock:
-            other = stream.claims.get(name)
-            if isinstance(other, Claim) and not other.is_removed:
+        claims, name = _claims_of(claim.lease), self._name_in_client(claim.lease)
+        with claim.lease._stream.lock:
+            other = claims.by_key.get(name)
+            if other is not None and not other.is_removed:
                 return other
-            stream.claims[name] = claim
+            claims.by_key[name] = claim
         return claim
 
     async def _write_key(self, claim: Claim, value: bytes) -> None:
@@ -78,12 +77,12 @@ class QueueEntry(LineEntry):
     def _record_write(self, claim: Claim, value: bytes) -> None:
         """Record a write of the key. The first write that gets no response starts `_undo_late_writes`."""
         assert claim.lease is not None
-        stream, name = claim.lease._stream, self._name_in_client(claim.lease)
-        with stream.lock:
-            writes = stream.late_writes.get(name)
+        claims, name = _claims_of(claim.lease), self._name_in_client(claim.lease)
+        with claim.lease._stream.lock:
+            writes = claims.late_writes.get(name)
             if claim.is_write_uncertain:
                 if writes is None:
-                    writes = stream.late_writes[name] = LateWrites()
+                    writes = claims.late_writes[name] = LateWrites()
                     self._transport.run_in_background(self._undo_late_writes(claim.key, writes), "late-write")
                 writes.until = time.monotonic() + LATE_WRITE_S_MAX
                 writes.values.add(value)
@@ -98,21 +97,21 @@ class QueueEntry(LineEntry):
         """
         lease, guard = self._given_lease, self._new_claim(None)
         assert lease is not None
-        stream, name = lease._stream, self._name_in_client(lease)
+        claims, name = _claims_of(lease), self._name_in_client(lease)
         try:
             while True:
-                with stream.lock:
+                with lease._stream.lock:
                     guard.deadline = writes.until
                     if not guard.seconds_left:
-                        del stream.late_writes[name]
+                        del claims.late_writes[name]
                         return
                 guard.check()
                 found = await self._read(guard, op.get(key))
                 if found.kv is None or await self._undo_if_late(found.kv, writes):
                     await self._wait_for_event(guard, key, found.header.revision + 1, lambda _: True)
         except EtcdError:  # the lease is lost or the client is closed
-            with stream.lock:
-                del stream.late_writes[name]
+            with lease._stream.lock:
+                del claims.late_writes[name]
 
     async def _undo_if_late(self, found: KeyValue, writes: LateWrites) -> bool:
         """Delete the key if a late write created it. Return False if that cannot be decided yet."""
@@ -139,6 +138,12 @@ class QueueEntry(LineEntry):
         # The condition makes retries safe: the key of a later claim has a different creation revision.
         txn = op.txn(compare.create_revision(claim.key, "==", revision), op.delete(claim.key))
         await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
+
+
+def _claims_of(lease: Lease | AsyncLease) -> ClaimRegistry:
+    """Return the registry of the client that renews a lease, which several clients may use for locks."""
+    assert isinstance(lease._client, LineCalls)
+    return lease._client._claims
 
 
 add_aliases(__name__)

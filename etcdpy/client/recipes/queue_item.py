@@ -16,13 +16,11 @@ from etcdpy.client.recipes.queue_keys import Delivery, QueueKeys, QueueState, re
 from etcdpy.client.recipes.queue_retries import RetryPolicy, describe_error, encode_dead_letter
 from etcdpy.client.recipes.unique_entry import UniqueEntry
 from etcdpy.client.recipes.waiting_line import RETRY_PAUSE_S, is_temporary
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.retry import is_response_too_large
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-    from types import TracebackType
-    from typing import Self
 
     from etcdpy.client.compare import Compare
     from etcdpy.client.lease import AsyncLease, Lease
@@ -253,7 +251,7 @@ class BaseQueueItem(UniqueEntry):
 
         return reads_of(await self._repeat(claim, send))[0].kv
 
-    async def _leave_block(self, error: BaseException | None) -> None:
+    async def _exit(self, error: BaseException | None) -> None:
         """Complete the item if its `with` block neither raised nor called `done`; otherwise release it."""
         claim = self._claim
         if claim is None:
@@ -276,20 +274,15 @@ class BaseQueueItem(UniqueEntry):
         policy, delivery = self._policy, self._delivery
         if self._is_done or delivery is None or not delivery.attempt:
             return
-        assert claim.lease is not None
         if not (claim.is_owner or self._is_too_large):
             await self._undo_attempt(claim, delivery)
             return
         if not (policy.retry_delay or policy.is_exhausted(delivery.attempt)):
             return
-        while claim.lease.is_held:
-            try:
-                await self._record_failure(claim)
-                return
-            except EtcdError as error:
-                if not is_temporary(error):
-                    return
-            await self._transport.sleep(RETRY_PAUSE_S)
+        with contextlib.suppress(EtcdError):
+            await self._client._retry(
+                partial(self._record_failure, claim), is_temporary, pause_s=RETRY_PAUSE_S
+            )
 
     async def _undo_attempt(self, claim: Claim, delivery: Delivery) -> None:
         """Release an item that a failed or cancelled `get` may have taken, without counting the attempt."""
@@ -307,6 +300,8 @@ class BaseQueueItem(UniqueEntry):
         """Delay the item or make it a dead letter. Safe to retry, because the write ends the ownership."""
         delivery, is_owner = self._delivery, self._condition_of(claim)
         assert delivery is not None
+        if claim.lease is None or not claim.lease.is_held:
+            return
         value = None if self._is_too_large else self.value
         if value is None:  # the oversized response also held the owner key's revision
             is_owner = compare.value(self._keys.owner(delivery), "==", _token(claim))
@@ -355,25 +350,9 @@ def _token(claim: Claim) -> bytes:
     return b"%d" % claim.revision
 
 
-class QueueItem(BaseQueueItem, SyncMixin):
+class QueueItem(BaseQueueItem, SyncResource):
     """A queue item. Its `with` block completes it, or returns it to the queue on an exception."""
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        run_sync(self._leave_block(error))
-
-
-class AsyncQueueItem(BaseQueueItem, AsyncMixin):
+class AsyncQueueItem(BaseQueueItem, AsyncResource):
     """A queue item. Its `async with` block completes it, or returns it to the queue on an exception."""
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._leave_block(error)

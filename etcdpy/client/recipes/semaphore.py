@@ -9,12 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.recipes.unique_entry import UniqueEntry, recipe_prefix
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 
 if TYPE_CHECKING:
-    from types import TracebackType
-    from typing import Self
-
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.recipes.waiting_line import LineCalls
@@ -56,6 +53,9 @@ class BaseSemaphore(UniqueEntry):
         """Release the permit. Raises NotHeld if none was acquired."""
         await self._withdraw(self._owned_claim() or self._held_claim())
 
+    async def _enter(self) -> None:
+        await self._acquire_permit(None)
+
     async def _acquire_permit(self, timeout: float | None) -> bool:
         return await self._acquire(b"%d" % self._limit, timeout)
 
@@ -63,27 +63,9 @@ class BaseSemaphore(UniqueEntry):
         return int(other.value) if other.value.isdigit() else self._limit
 
 
-class Semaphore(BaseSemaphore, SyncMixin):
+class Semaphore(BaseSemaphore, SyncResource):
     """A semaphore. A `with` block holds one permit."""
 
-    def __enter__(self) -> Self:
-        run_sync(self._acquire_permit(None))
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        run_sync(self._release())
-
-
-class AsyncSemaphore(BaseSemaphore, AsyncMixin):
+class AsyncSemaphore(BaseSemaphore, AsyncResource):
     """A semaphore. An `async with` block holds one permit."""
-
-    async def __aenter__(self) -> Self:
-        await self._acquire_permit(None)
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._release()

@@ -15,6 +15,7 @@ another member. If the position is gone, the loss of the lease signals that.
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import time
@@ -22,17 +23,20 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
+from weakref import WeakValueDictionary
 
 from etcdpy.client import compare, lease_stream, op, rpcs
 from etcdpy.client.arguments import checked_timeout, checked_ttl
 from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent, ResourceExhausted
 from etcdpy.client.keys import KeyRange, Keys, prefix
 from etcdpy.client.lease import BaseLease, LeaseCalls
-from etcdpy.client.lease_stream import WAIT_S_MAX
+from etcdpy.client.lease_stream import WAIT_S_MAX, LeaseStream
 from etcdpy.client.results import GetResult
 from etcdpy.client.sync_async import sync_or_async
+from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.client.watch import WatchCalls
+from etcdpy.client.watch.stream import WatchStream
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection
@@ -42,6 +46,7 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.results import Event, KeyValue
     from etcdpy.client.transport import Condition
+    from etcdpy.client.transport.caller import Caller
     from etcdpy.client.watch import BaseWatch
 
 T = TypeVar("T")
@@ -52,15 +57,50 @@ RETRY_PAUSE_S: Final = 0.1
 RECHECK_S: Final = 15.0
 
 
+@dataclass(slots=True)
+class LateWrites:
+    """Tracks writes of a lock or election key that got no response, and may still be applied."""
+
+    until: float = 0.0
+    """The time on the monotonic clock at which the client stops watching for these writes."""
+    values: set[bytes] = field(default_factory=set)
+    claimed_revision: int = 0
+    """The key's creation revision in the last claim, whose holder may have dropped the `Lock` object."""
+
+
+class ClaimRegistry:
+    """The claims of a client and its copies. The lock of the client's `LeaseStream` protects it."""
+
+    def __init__(self) -> None:
+        self.by_key: WeakValueDictionary[tuple[int, bytes], Claim] = WeakValueDictionary()
+        """The claim that uses each lock or election key, by lease id and prefix."""
+        self.late_writes: dict[tuple[int, bytes], LateWrites] = {}
+        """Writes of lock and election keys that a member may still apply, by lease id and prefix."""
+        self.waiting: dict[Claim, LineEntry] = {}
+        """The claims that have not become owners and whose keys have not been removed yet."""
+        self.is_closing = False
+        forks.register(self)
+
+    def after_fork(self) -> None:
+        """Forget the parent's claims."""
+        self.by_key, self.late_writes, self.waiting = WeakValueDictionary(), {}, {}
+
+
 class LineCalls(WatchCalls, LeaseCalls):
     """The API groups that `LineEntry` needs."""
 
+    def _bind(self, caller: Caller) -> None:
+        self._caller = caller
+        self._watch_stream = WatchStream(caller)
+        self._lease_stream = LeaseStream(caller)
+        self._claims = ClaimRegistry()
+
     async def _leave_lines(self) -> None:
         """Abort all waits and delete the waiters' keys before the client closes. Owners keep their keys."""
-        stream, deadline = self._lease_stream, time.monotonic() + REMOVAL_WAIT_S
-        with stream.lock:
-            stream.is_closing = True
-            waiting = list(stream.waiting.items())
+        deadline = time.monotonic() + REMOVAL_WAIT_S
+        with self._lease_stream.lock:
+            self._claims.is_closing = True
+            waiting = list(self._claims.waiting.items())
         # Withdraw the claims here instead of in the waiting threads: `close` may be running in a signal
         # handler that has interrupted one of those threads.
         leaving = [claim for claim, entry in waiting if entry._abandon(claim)]
@@ -284,11 +324,10 @@ class LineEntry(ABC):
                 )
             claim = self._claim = self._new_claim(deadline)
             self._was_lost = False
-        stream = self._client._lease_stream
         try:
-            with stream.lock:
-                claim.is_abandoned = stream.is_closing
-                stream.waiting[claim] = self
+            with self._client._lease_stream.lock:
+                claim.is_abandoned = self._client._claims.is_closing
+                self._client._claims.waiting[claim] = self
             if await self._wait_for_turn(claim, value):
                 with claim.lock:
                     claim.check_wanted()
@@ -307,6 +346,9 @@ class LineEntry(ABC):
         """Leave the wait queue, whether this client is an owner or still waiting."""
         if (claim := self._claim) is not None:
             await self._withdraw(claim)
+
+    async def _exit(self, error: BaseException | None) -> None:
+        await self._release()
 
     async def _create_key(self, claim: Claim, value: bytes, *conditions: Compare) -> None:
         """Write `claim.key` unless it exists, and record its revision.
@@ -349,26 +391,22 @@ class LineEntry(ABC):
         The request must be safe to retry: a read, or a transaction whose conditions are false once it has
         been applied.
         """
-        while True:
-            try:
-                return await call()
-            except EtcdError as error:
-                if not is_temporary(error):
-                    raise
-                claim.check()
-                if claim.seconds_left == 0 and not claim.is_owner:
-                    raise
-            await self._transport.sleep(RETRY_PAUSE_S)
+
+        def may_retry(error: EtcdError) -> bool:
+            if not is_temporary(error):
+                return False
+            claim.check()
+            return claim.seconds_left != 0 or claim.is_owner
+
+        return await self._client._retry(call, may_retry, pause_s=RETRY_PAUSE_S)
 
     async def _try_members(self, call: Callable[[], Awaitable[T]], is_useful: Callable[[], bool]) -> T:
         """Send an idempotent request. If one member times out, retry on each of the other members."""
-        for _ in self._client.endpoints:
-            try:
-                return await call()
-            except EtcdError as error:
-                if isinstance(error, NotSent) or not is_temporary(error) or not is_useful():
-                    raise
-        return await call()
+
+        def may_retry(error: EtcdError) -> bool:
+            return is_temporary(error) and not isinstance(error, NotSent) and is_useful()
+
+        return await self._client._retry(call, may_retry, retries_max=len(self._client.endpoints))
 
     async def _wait_for_event(
         self,
@@ -544,24 +582,22 @@ class LineEntry(ABC):
 
     async def _retry_deletion(self, claim: Claim) -> None:
         """Retry deleting a key, which would otherwise block the wait queue while its lease is renewed."""
-        assert claim.lease is not None
+        lease = claim.lease
+        assert lease is not None
+
+        def may_retry(error: EtcdError) -> bool:
+            # A full or overloaded cluster may recover.
+            return (is_temporary(error) or isinstance(error, ResourceExhausted)) and lease.is_held
+
         try:
-            while True:
-                try:
-                    return await self._delete_key(claim)
-                except EtcdError as error:
-                    # A full or overloaded cluster may recover.
-                    may_pass = is_temporary(error) or isinstance(error, ResourceExhausted)
-                    if not (may_pass and claim.lease.is_held):
-                        return None
-                await self._transport.sleep(RETRY_PAUSE_S)
+            with contextlib.suppress(EtcdError):
+                await self._client._retry(partial(self._delete_key, claim), may_retry, pause_s=RETRY_PAUSE_S)
         finally:
             self._mark_removed(claim)
 
     def _stop_waiting(self, claim: Claim) -> None:
-        stream = self._client._lease_stream
-        with stream.lock:
-            stream.waiting.pop(claim, None)
+        with self._client._lease_stream.lock:
+            self._client._claims.waiting.pop(claim, None)
 
     def _mark_removed(self, claim: Claim) -> None:
         self._stop_waiting(claim)

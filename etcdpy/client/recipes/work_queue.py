@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import os
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
-from etcdpy.client.keys import Key, KeyRange, as_bytes, prefix
+from etcdpy.client.keys import Key, as_bytes, prefix
+from etcdpy.client.paging import read_pages
 from etcdpy.client.recipes.queue_item import AsyncQueueItem, QueueItem
 from etcdpy.client.recipes.queue_keys import QueueKeys, reads_of
 from etcdpy.client.recipes.queue_retries import DeadLetter, RetryPolicy, decode_dead_letter
@@ -105,16 +107,14 @@ class BaseWorkQueue:
     @sync_or_async
     async def dead_letters(self) -> list[DeadLetter]:
         """Return the items that have used up `max_deliveries`, in the order in which they were put."""
-        keys, letters = prefix(self._keys.dead), []
+        letters = []
         for id, marker in (await self._read_dead_in_slots()).items():
             item = await self._client._run(op.get(self._keys.items + id))
             letters.append(replace(decode_dead_letter(id, marker.value), value=item.value or b""))
-        while True:
-            page = await self._client._run(op.get(keys, limit=_PAGE_LETTERS))
-            letters += [decode_dead_letter(kv.key.removeprefix(self._keys.dead), kv.value) for kv in page]
-            if not page.more:
-                return sorted(letters, key=lambda letter: letter.id)
-            keys = KeyRange(page.kvs[-1].key + b"\0", keys.end)
+        request = op.get(prefix(self._keys.dead), limit=_PAGE_LETTERS).request
+        async for page in read_pages(partial(self._client._send, rpcs.RANGE), request, is_pinned=False):
+            letters += [decode_dead_letter(kv.key.removeprefix(self._keys.dead), kv.value) for kv in page.kvs]
+        return sorted(letters, key=lambda letter: letter.id)
 
     @sync_or_async
     async def retry_dead_letter(self, letter: DeadLetter | str) -> bool:
@@ -150,7 +150,10 @@ class BaseWorkQueue:
         return self._keys.state_from(await self._client._run(self._keys.read_state())).dead
 
     async def _put(self, values: list[bytes]) -> None:
-        """Add items. If one member times out, retry on each of the other members."""
+        """Add items. If one member times out, retry on each of the other members.
+
+        This does not use `Calls._retry`, because each error changes the next request and `maybe_applied`.
+        """
         client, token = self._client, os.urandom(8).hex().encode()
         attempts_left = len(client.endpoints) + 1
         txn, maybe_applied = None, False

@@ -1,7 +1,17 @@
-"""Interface of the client's transports, which send each RPC once, to a given endpoint.
+"""Everything between a client method and the network. This file has the `Transport` interface.
 
-`SyncTransport` blocks the calling thread, and `AsyncTransport` suspends a task. The client's other modules
-use only this interface, so they work with both.
+    caller              chooses the endpoint, adds the token, enforces the deadline and retries; read it first
+    retry               which errors allow a retry, and the backoff
+    sync_transport      sends one RPC to one endpoint, and blocks the calling thread
+    async_transport     does the same with `grpc.aio`, and suspends a task
+    persistent_stream   base class of the watch and lease streams, which reopen when they break
+    routes              TLS for each endpoint: renewed certificates, and tunnels where grpcio's TLS fails
+    token_cache         the auth token, with one login for all concurrent RPCs
+    member_follower     adds the members' client URLs to the endpoints
+    srv                 endpoints from DNS SRV records
+    forks               detaches a child process from its parent's connections
+
+The client's other modules use only the `Transport` interface, so they work with both transports.
 """
 
 from __future__ import annotations
@@ -15,12 +25,11 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.client import rpcs
+    from etcdpy.client.rpcs import Request, Response
     from etcdpy.client.settings import Endpoint
 
     Metadata = tuple[tuple[str, str], ...]
 
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 Sent = TypeVar("Sent", bound="Message", contravariant=True)
 Received = TypeVar("Received", bound="Message", covariant=True)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 import grpc.aio
 
 from etcdpy.client.errors import Closed
+from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
 
@@ -19,14 +20,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
     from contextlib import AbstractContextManager
 
-    from google.protobuf.message import Message
-
     from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Endpoint, Settings
     from etcdpy.client.transport import Metadata
 
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 
 # The error text with which `grpc.aio` reports a write to a stream that has already ended.

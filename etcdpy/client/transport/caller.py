@@ -9,7 +9,7 @@ import copy
 import random
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 
@@ -33,14 +33,10 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
 
-    from google.protobuf.message import Message
-
     from etcdpy.client.namespace import Namespace
+    from etcdpy.client.rpcs import Request, Response
     from etcdpy.client.settings import Settings
     from etcdpy.client.transport import Metadata, Transport
-
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 
 
 # After these errors the next RPC goes to another endpoint, even if the failed RPC is not retried.
@@ -284,7 +280,8 @@ class Caller:
     ) -> AsyncIterator[Response]:
         """Send a request and iterate over the stream of responses.
 
-        Until the first response arrives, the request is retried like a read. Later errors are raised.
+        Until the first response arrives, the request is retried like a read. Later errors are raised. The
+        loop is separate from that of `call`, because only a generator can yield between attempts.
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)

@@ -8,27 +8,23 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic
 
 import grpc
 
 from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
+from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
 
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
-    from google.protobuf.message import Message
-
     from etcdpy.client.rpcs import BidirectionalRpc
     from etcdpy.client.settings import Endpoint
     from etcdpy.client.transport import Stream
     from etcdpy.client.transport.caller import Caller
     from etcdpy.client.transport.retry import Backoff
-
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 
 
 class PersistentStream(ABC, Generic[Request, Response]):

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc
 
+from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
@@ -24,14 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
     from contextlib import AbstractContextManager
 
-    from google.protobuf.message import Message
-
     from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Endpoint, Settings
     from etcdpy.client.transport import Metadata
 
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 
 # Maximum time for which `wait_lost` and `close` wait for a running callback.

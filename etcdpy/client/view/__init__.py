@@ -1,4 +1,11 @@
-"""Views: read-only mappings that follow a range of keys in the cluster."""
+"""Views: read-only mappings that follow a range of keys in the cluster. This file has the public classes.
+
+follower    the background coroutine that keeps a view current and reconnects; read it first
+session     one connection: the initial read, the watch, and the checks for a lagging or restored cluster
+snapshot    the immutable contents at one revision
+changes     iterators and callbacks over the changes, each with a bounded backlog
+arguments   validation of the arguments of views and service discovery
+"""
 
 from __future__ import annotations
 
@@ -9,7 +16,7 @@ from collections.abc import KeysView, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from etcdpy.client.arguments import checked_timeout
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
+from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.caller import DEFAULT, Default
 from etcdpy.client.view.arguments import check_function, check_keys
 from etcdpy.client.view.changes import AsyncChanges, Changes
@@ -137,6 +144,11 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         """Wait until the view is connected. See `wait_for_revision` for the timeout and the errors."""
         await self._follower.wait_for_revision(0, self._seconds(timeout))
 
+    @sync_or_async
+    async def close(self) -> None:
+        """Stop following the cluster, and end iterators and callbacks. The last contents stay readable."""
+        self._follower.close()
+
     @overload
     def get(self, key: Key, /) -> T | None: ...
     @overload
@@ -187,6 +199,9 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         await self._follower.start(self._timeout)
         return self
 
+    async def _exit(self, error: BaseException | None) -> None:
+        self._follower.close()
+
     def _seconds(self, timeout: Timeout) -> float | None:
         return self._timeout if isinstance(timeout, Default) else checked_timeout(timeout)
 
@@ -198,7 +213,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         return reader._close
 
 
-class View(BaseView[T, K], SyncMixin):
+class View(BaseView[T, K], SyncResource):
     """A read-only mapping that follows the cluster. Leaving its `with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> Changes[T, K]:
@@ -224,18 +239,8 @@ class View(BaseView[T, K], SyncMixin):
             raise TypeError("a coroutine function as a callback needs an AsyncClient")
         return self._start_callback(self.changes(initial=initial), callback)
 
-    def close(self) -> None:
-        """Stop following the cluster, and end iterators and callbacks. The last contents stay readable."""
-        self._follower.close()
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-class AsyncView(BaseView[T, K], AsyncMixin):
+class AsyncView(BaseView[T, K], AsyncResource):
     """A read-only mapping that follows the cluster. Leaving its `async with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> AsyncChanges[T, K]:
@@ -258,16 +263,6 @@ class AsyncView(BaseView[T, K], AsyncMixin):
             initial: as for `changes`.
         """
         return self._start_callback(self.changes(initial=initial), callback)
-
-    async def close(self) -> None:
-        """Stop following the cluster, and end iterators and callbacks. The last contents stay readable."""
-        self._follower.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 def _call_site() -> object:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, run_sync, sync_or_async
 from etcdpy.client.view.snapshot import K, differences, snapshot_of
 
 if TYPE_CHECKING:
@@ -100,6 +100,14 @@ class BaseChanges(Generic[T, K]):
         """
         return await self._next(checked_timeout(timeout))
 
+    @sync_or_async
+    async def close(self) -> None:
+        """Stop reporting changes."""
+        self._close()
+
+    async def _exit(self, error: BaseException | None) -> None:
+        self._close()
+
     def _add(self, transitions: list[Transition] | None, size_bytes: int) -> None:
         """Append to the backlog; None means that the changes are unknown. Needs the follower's lock."""
         self._backlog_bytes += size_bytes
@@ -166,12 +174,8 @@ class BaseChanges(Generic[T, K]):
                 logging.getLogger("etcdpy.client").exception("exception in callback %r", callback)
 
 
-class Changes(BaseChanges[T, K], SyncMixin):
+class Changes(BaseChanges[T, K], SyncResource):
     """An iterator over the change sets of a view. Closing it or the view, from any thread, ends it."""
-
-    def close(self) -> None:
-        """Stop reporting changes."""
-        self._close()
 
     def __iter__(self) -> Self:
         return self
@@ -182,19 +186,9 @@ class Changes(BaseChanges[T, K], SyncMixin):
             raise StopIteration
         return found
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(self, *_: object) -> None:
-        self._close()
-
-
-class AsyncChanges(BaseChanges[T, K], AsyncMixin):
+class AsyncChanges(BaseChanges[T, K], AsyncResource):
     """An asynchronous iterator over the change sets of a view. Closing it or the view ends it."""
-
-    async def close(self) -> None:
-        """Stop reporting changes."""
-        self._close()
 
     def __aiter__(self) -> Self:
         return self
@@ -204,12 +198,6 @@ class AsyncChanges(BaseChanges[T, K], AsyncMixin):
         if found is None:
             raise StopAsyncIteration
         return found
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self._close()
 
 
 def backlog_bytes(transitions: list[Transition]) -> int:

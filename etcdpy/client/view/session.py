@@ -12,6 +12,7 @@ import bisect
 import math
 import re
 import time
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 import grpc
@@ -30,6 +31,7 @@ from etcdpy.client.errors import (
     Unimplemented,
 )
 from etcdpy.client.keys import bounds
+from etcdpy.client.paging import read_pages
 from etcdpy.client.watch.stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -258,27 +260,32 @@ class Session:
         request = pb.RangeRequest(key=self._key, range_end=self._range_end, limit=FIRST_PAGE_KEYS * boost)
         pages: list[pb.RangeResponse] = []
         keys_max = math.inf
-        while True:
+
+        async def read(request: pb.RangeRequest) -> pb.RangeResponse:
+            nonlocal keys_max
             self._check_alive()
             try:
-                page = await self._caller.call(rpcs.RANGE, request)
-            except CompactedError:
-                if boost > PAGE_KEYS_MAX:
-                    raise
-                return None
+                return await self._caller.call(rpcs.RANGE, request)
             except ResourceExhausted:  # the response exceeds `max_message_bytes`
                 if request.limit == 1:
                     raise
-                keys_max = request.limit = request.limit // 2
-                continue
-            self._check_cluster(page.header)  # the client may have moved to another endpoint
-            pages.append(page)
-            on_page()
-            if not page.more:
-                return pages
-            fitting = min(len(page.kvs) * PAGE_BYTES // page.ByteSize() + 1, PAGE_KEYS_MAX)
-            request.limit = int(min(fitting * boost, keys_max))
-            request.key, request.revision = page.kvs[-1].key + b"\0", pages[0].header.revision
+            keys_max = request.limit = request.limit // 2
+            return await read(request)
+
+        try:
+            async with aclosing(read_pages(read, request)) as responses:
+                async for page in responses:
+                    self._check_cluster(page.header)  # the client may have moved to another endpoint
+                    pages.append(page)
+                    on_page()
+                    if page.more:
+                        fitting = min(len(page.kvs) * PAGE_BYTES // page.ByteSize() + 1, PAGE_KEYS_MAX)
+                        request.limit = int(min(fitting * boost, keys_max))
+        except CompactedError:
+            if boost > PAGE_KEYS_MAX:
+                raise
+            return None
+        return pages
 
     async def _has_ordered_progress(self) -> bool:
         endpoint = self.stream.endpoint.text

@@ -1,4 +1,8 @@
-"""Watches: iterators over key changes. A watch resumes at another member if its member fails."""
+"""Watches: iterators over key changes. A watch resumes at another member if its member fails.
+
+This file has the public classes and `client.watch`. `stream` runs all watches over one stream, and decides
+where each one resumes.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,8 @@ from etcdpy.client.keys import Keys, bounds
 from etcdpy.client.results import Batch, event
 from etcdpy.client.sync_async import (
     AsyncMixin,
-    SyncMixin,
+    AsyncResource,
+    SyncResource,
     run_sync,
     sync_or_async,
     sync_or_async_iterator,
@@ -26,7 +31,6 @@ from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
-    from types import TracebackType
     from typing import Self
 
     from etcdpy.client.namespace import Namespace
@@ -98,6 +102,14 @@ class BaseWatch:
                     raise
                 return
             yield batch
+
+    @sync_or_async
+    async def close(self) -> None:
+        """Cancel the watch."""
+        self._cancel()
+
+    async def _exit(self, error: BaseException | None) -> None:
+        self._cancel()
 
     def _cancel(self) -> None:
         self._stream.cancel(self._state)
@@ -177,12 +189,8 @@ class BaseWatch:
             self._resume_revision = max(self._resume_revision, revision + 1)
 
 
-class Watch(BaseWatch, SyncMixin):
+class Watch(BaseWatch, SyncResource):
     """An iterator over events. Closing it, from any thread, ends the iteration."""
-
-    def close(self) -> None:
-        """Cancel the watch."""
-        self._cancel()
 
     def __iter__(self) -> Self:
         return self
@@ -193,21 +201,9 @@ class Watch(BaseWatch, SyncMixin):
             raise StopIteration
         return found
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-
-class AsyncWatch(BaseWatch, AsyncMixin):
+class AsyncWatch(BaseWatch, AsyncResource):
     """An asynchronous iterator over events. Closing it ends the iteration."""
-
-    async def close(self) -> None:
-        """Cancel the watch."""
-        self._cancel()
 
     def __aiter__(self) -> Self:
         return self
@@ -217,14 +213,6 @@ class AsyncWatch(BaseWatch, AsyncMixin):
         if found is None:
             raise StopAsyncIteration
         return found
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
 
 
 class WatchCalls(Calls):

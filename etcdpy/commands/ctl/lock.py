@@ -15,11 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
-from etcdpy.client.lease_stream import LeaseStream
 from etcdpy.client.recipes.election import Election
 from etcdpy.client.recipes.waiting_line import LineCalls
 from etcdpy.client.sync_async import SyncMixin, iterate_sync
-from etcdpy.client.watch.stream import WatchStream
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client
@@ -41,10 +39,8 @@ class LibraryCalls(LineCalls, SyncMixin):
     """Runs the client library's methods over a command's connection, without a timeout."""
 
     def __init__(self, client: CommandClient) -> None:
-        self._caller = client.caller
+        self._bind(client.caller)
         self._timeout = None
-        self._watch_stream = WatchStream(client.caller)
-        self._lease_stream = LeaseStream(client.caller)
 
 
 class Candidate:

@@ -1,0 +1,28 @@
+"""Reads a range of keys in pages, with one Range request per page."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, Awaitable, Callable
+
+    from etcdpy.proto.rpc_pb2 import RangeRequest, RangeResponse
+
+
+async def read_pages(
+    read: Callable[[RangeRequest], Awaitable[RangeResponse]], request: RangeRequest, *, is_pinned: bool = True
+) -> AsyncGenerator[RangeResponse]:
+    """Yield the pages of a range. `request` is updated in place; its limit may be changed between pages.
+
+    Args:
+        is_pinned: read all pages at the revision of the first one. A compaction can then fail the read.
+    """
+    while True:
+        page = await read(request)
+        yield page
+        if not page.more:
+            return
+        request.key = page.kvs[-1].key + b"\0"
+        if is_pinned:
+            request.revision = request.revision or page.header.revision
