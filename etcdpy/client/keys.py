@@ -11,7 +11,9 @@ from typing import Final
 Key = str | bytes
 
 # The `range_end` with which etcd selects all keys from the start key onward.
-_TO_THE_END: Final = b"\0"
+UNBOUNDED: Final = b"\0"
+# The lowest key. A request must not have an empty key.
+FIRST_KEY: Final = b"\0"
 _BYTES_LIKE: Final = (bytes, bytearray, memoryview)
 
 
@@ -36,9 +38,13 @@ def prefix(start: Key) -> KeyRange:
     KeyRange(start=b'app/', end=b'app0')
     """
     first = as_bytes(start)
-    kept = first.rstrip(b"\xff")
-    end = kept[:-1] + bytes([kept[-1] + 1]) if kept else _TO_THE_END
-    return KeyRange(first or b"\0", end)
+    return KeyRange(first or FIRST_KEY, prefix_end(first))
+
+
+def prefix_end(start: bytes) -> bytes:
+    """Return the first key after all keys with this prefix, or `UNBOUNDED` if there is none."""
+    kept = start.rstrip(b"\xff")
+    return kept[:-1] + bytes([kept[-1] + 1]) if kept else UNBOUNDED
 
 
 def between(start: Key, end: Key) -> KeyRange:
@@ -48,7 +54,7 @@ def between(start: Key, end: Key) -> KeyRange:
 
 def from_key(start: Key) -> KeyRange:
     """Return the range of this key and all keys after it."""
-    return KeyRange(as_bytes(start) or b"\0", _TO_THE_END)
+    return KeyRange(as_bytes(start) or FIRST_KEY, UNBOUNDED)
 
 
 def as_bytes(key: Key) -> bytes:

@@ -13,7 +13,6 @@ from etcdpy.client import op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.keys import Key, Keys, bounds
 from etcdpy.client.paging import read_pages
 from etcdpy.client.results import KeyValue, PutResult, key_value
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
@@ -22,6 +21,8 @@ from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+
+    from etcdpy.client.keys import Key, Keys
 
 PAGE_KEYS = 1000
 
@@ -101,12 +102,17 @@ class KvCalls(Calls):
         Raises:
             CompactedError: the revision was compacted during the iteration.
         """
-        bounds(keys)  # validate now, instead of when the caller starts iterating
+        first = op.get(
+            keys,
+            limit=page_size,
+            revision=revision,
+            sort_by="key",
+            serializable=serializable,
+            keys_only=keys_only,
+        )
         if page_size and page_size < 0:
             raise ValueError(f"`page_size` is a number of keys, not {page_size}")
-        return self._pages(
-            keys, page_size=page_size, revision=revision, serializable=serializable, keys_only=keys_only
-        )
+        return self._pages(first.request)
 
     @sync_or_async_iterator
     def stream(
@@ -120,13 +126,10 @@ class KvCalls(Calls):
         Args:
             revision, serializable, keys_only: as for `get`.
         """
-        key, range_end = bounds(keys)
-        request = pb.RangeRequest(
-            key=key, range_end=range_end, revision=revision, serializable=serializable, keys_only=keys_only
-        )
-        return self._stream_range(keys, request)
+        read = op.get(keys, revision=revision, serializable=serializable, keys_only=keys_only)
+        return self._stream_range(read.request)
 
-    async def _stream_range(self, keys: Keys, request: pb.RangeRequest) -> AsyncIterator[KeyValue]:
+    async def _stream_range(self, request: pb.RangeRequest) -> AsyncIterator[KeyValue]:
         try:
             async for response in self._receive(rpcs.RANGE_STREAM, request):
                 for message in response.range_response.kvs:
@@ -134,27 +137,11 @@ class KvCalls(Calls):
         except EtcdError as error:
             if error.code is not grpc.StatusCode.UNIMPLEMENTED:
                 raise
-            pages = self._pages(
-                keys,
-                page_size=PAGE_KEYS,
-                revision=request.revision,
-                serializable=request.serializable,
-                keys_only=request.keys_only,
-            )
-            async for kv in pages:
+            request.limit, request.sort_order = PAGE_KEYS, pb.RangeRequest.ASCEND
+            async for kv in self._pages(request):
                 yield kv
 
-    async def _pages(
-        self, keys: Keys, *, page_size: int, revision: int, serializable: bool, keys_only: bool
-    ) -> AsyncIterator[KeyValue]:
-        first = op.get(
-            keys,
-            limit=page_size,
-            revision=revision,
-            sort_by="key",
-            serializable=serializable,
-            keys_only=keys_only,
-        )
-        async for page in read_pages(partial(self._send, rpcs.RANGE), first.request):
+    async def _pages(self, request: pb.RangeRequest) -> AsyncIterator[KeyValue]:
+        async for page in read_pages(partial(self._send, rpcs.RANGE), request):
             for message in page.kvs:
                 yield key_value(message)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client.keys import prefix as keys_with_prefix
+from etcdpy.client.keys import FIRST_KEY, UNBOUNDED, prefix_end
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import lock_pb2 as lock
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from etcdpy.client.rpcs import Request
 
 
-_FIRST_KEY: Final = b"\0"
-_TO_THE_END: Final = b"\0"
 # Messages with `key` and `range_end`. Permissions also have these fields, but are never translated.
 _RANGES: Final = (pb.RangeRequest, pb.DeleteRangeRequest, pb.Compare)
 _KEYS: Final = (pb.PutRequest, kv.KeyValue, lock.LockResponse, lock.UnlockRequest, election.LeaderKey)
@@ -66,13 +64,13 @@ class Namespace:
             if isinstance(message, _RANGES) and message.key:
                 message.key, message.range_end = self.enter_range(message.key, message.range_end)
             if isinstance(message, pb.WatchCreateRequest):  # in a watch, an empty key means the lowest key
-                key = message.key or _FIRST_KEY
+                key = message.key or FIRST_KEY
                 message.key, message.range_end = self.enter_range(key, message.range_end)
 
     def enter_range(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
         """Translate a range of the client's keys to the corresponding range of the cluster's keys."""
-        if range_end == _TO_THE_END and self.prefix:
-            range_end = keys_with_prefix(self.prefix).end
+        if range_end == UNBOUNDED and self.prefix:
+            range_end = prefix_end(self.prefix)
         elif range_end:
             range_end = self.prefix + range_end
         return self.prefix + key, range_end

@@ -90,7 +90,7 @@ def test_late_write_does_not_attach_the_key_of_a_proxy_to_an_abandoned_lease(
             held = hold_back(client, monkeypatch, rpcs.LEASE_REVOKE)
             # As at a deadline, the first write is not repeated with its own lease.
             monkeypatch.setattr(client._caller, "_prepare_retry", give_up)
-            registration = members.Registration("a:1", b"proxies", TTL_S)
+            registration = members.ProxyRegistration("a:1", b"proxies", TTL_S)
             keeping = asyncio.create_task(registration.keep(client, Logger.silent()))
             await wait_until(lambda: other.get("proxies/a:1").kv)
             registered = other.get("proxies/a:1").kv

@@ -1,1 +1,11 @@
-"""Shared by `etcdpyctl` and `etcdpyutl`: command-line parser, help pages, completion scripts, errors."""
+"""Shared by `etcdpyctl`, `etcdpyutl` and the proxies. The server's flags are in `etcdpy.config`.
+
+parser          commands, flags and their parsing, with the syntax and errors of Go's cobra
+help            help pages and usage errors
+completion      shell completion scripts
+errors          exit codes, and the exception that ends a command
+go_text         numbers, quoted strings and JSON in Go's formats
+table           tables with and without borders
+progress        the progress line on a terminal
+version         the output of `version`
+"""

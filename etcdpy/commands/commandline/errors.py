@@ -2,19 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.redaction import hide_in_message
 
-__all__ = [
-    "EXIT_BAD_ARGUMENTS",
-    "EXIT_BAD_CONNECTION",
-    "EXIT_BAD_FEATURE",
-    "EXIT_ERROR",
-    "EXIT_INTERRUPTED",
-    "EXIT_INVALID_INPUT",
-    "CommandError",
-]
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 EXIT_ERROR: Final = 1
 EXIT_BAD_CONNECTION: Final = 2
@@ -30,3 +23,9 @@ class CommandError(Exception):
     def __init__(self, text: str, code: int = EXIT_ERROR) -> None:
         super().__init__(hide_in_message(text))
         self.code = code
+
+
+def check_argument_count(arguments: Sequence[str], count: int, text: str) -> None:
+    """Raise CommandError with `text` unless there are exactly `count` arguments."""
+    if len(arguments) != count:
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)

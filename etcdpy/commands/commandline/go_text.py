@@ -10,26 +10,7 @@ from __future__ import annotations
 import base64
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-
-from etcdpy.foundation.durations import duration_text, parse_duration
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-__all__ = [
-    "SPACES",
-    "duration_text",
-    "first_field",
-    "json_text",
-    "parse_duration",
-    "parse_int",
-    "parse_uint",
-    "quote",
-    "split_words",
-    "trim_space",
-    "unquote",
-]
+from typing import Final
 
 INT_MAX: Final = 2**63 - 1
 UINT_MAX: Final = 2**64 - 1
@@ -87,6 +68,11 @@ def _parse(text: str, base: int, function: str, lowest: int, highest: int) -> in
     if not lowest <= number <= highest:
         raise ValueError(f"{context}: value out of range")
     return number
+
+
+def bool_text(value: bool) -> str:
+    """Format a boolean as Go does."""
+    return "true" if value else "false"
 
 
 def quote(text: bytes | str) -> str:
@@ -175,35 +161,21 @@ def split_words(line: str) -> list[str]:
 
 def json_text(value: object) -> str:
     """Encode a value as Go's `encoding/json` does: bytes in base64, `<`, `>` and `&` escaped."""
-    return "".join(_json_parts(value))
-
-
-def _json_parts(value: object) -> Iterator[str]:
     match value:
         case None:
-            yield "null"
+            return "null"
         case bool():
-            yield "true" if value else "false"
+            return bool_text(value)
         case int():
-            yield str(value)
+            return str(value)
         case bytes():
-            yield f'"{base64.b64encode(value).decode()}"'
+            return f'"{base64.b64encode(value).decode()}"'
         case str():
-            yield f'"{"".join(map(_json_letter, value))}"'
+            return f'"{"".join(map(_json_letter, value))}"'
         case dict():
-            opening = "{"
-            for name, member in value.items():
-                yield f'{opening}"{name}":'
-                yield from _json_parts(member)
-                opening = ","
-            yield "{}" if opening == "{" else "}"
+            return "{" + ",".join(f'"{name}":{json_text(member)}' for name, member in value.items()) + "}"
         case list():
-            opening = "["
-            for member in value:
-                yield opening
-                yield from _json_parts(member)
-                opening = ","
-            yield "[]" if opening == "[" else "]"
+            return "[" + ",".join(map(json_text, value)) + "]"
         case _:
             raise TypeError(f"cannot encode {value!r} as JSON")
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.parser import Command, Flag, Seconds, help_command, help_flag
-from etcdpy.foundation.durations import duration_text
+from etcdpy.commands.commandline.errors import EXIT_ERROR
+from etcdpy.commands.commandline.parser import Command, Flag, UsageError, help_command, help_flag, value_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
-
-__all__ = ["flag_lines", "help_text", "usage_text"]
 
 
 def help_text(root: Command, command: Command) -> str:
@@ -32,6 +31,16 @@ def usage_text(root: Command, command: Command) -> str:
     if command.commands:
         lines += ["", f'Use "{command.path} [command] --help" for more information about a command.']
     return "\n".join(lines) + "\n"
+
+
+def report_usage_error(root: Command, error: UsageError, ending: str = "") -> int:
+    """Print the error, the usage of the command and `ending`; return the exit code."""
+    if str(error).startswith("Unknown help topic"):
+        sys.stderr.write(f"{error}\n{usage_text(root, root)}")
+        return 0
+    usage = error.hint if error.command is None else usage_text(root, error.command)
+    sys.stderr.write(f"Error: {error}\n{usage}\n{ending}")
+    return EXIT_ERROR
 
 
 def _subcommand_lines(root: Command, command: Command) -> list[str]:
@@ -83,13 +92,9 @@ def _description(flag: Flag) -> str:
     """Return the help text of a flag, followed by its default unless that is zero or empty."""
     if not flag.default:
         return flag.help
-    match flag.default:
-        case str():
-            default = f'"{flag.default}"'
-        case tuple():
-            default = f"[{','.join(flag.default)}]"
-        case Seconds():
-            default = duration_text(flag.default)
-        case _:
-            default = str(flag.default).lower()
+    default = value_text(flag.default)
+    if isinstance(flag.default, str):
+        default = f'"{default}"'
+    elif isinstance(flag.default, tuple):
+        default = f"[{default}]"
     return f"{flag.help} (default {default})"

@@ -8,28 +8,16 @@ returns the command to run with its arguments and options.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
-from etcdpy.foundation.durations import parse_duration
+from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.text_input import parse_bool, split_list
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-__all__ = [
-    "Command",
-    "Flag",
-    "HelpRequested",
-    "Invocation",
-    "Options",
-    "Seconds",
-    "UsageError",
-    "help_command",
-    "help_flag",
-    "parse",
-    "parse_flags",
-]
 
 SUGGESTION_DISTANCE_MAX: Final = 2
 
@@ -39,6 +27,19 @@ class Seconds(float):
 
 
 Value = str | int | bool | Seconds | tuple[str, ...]
+
+
+def value_text(value: Value) -> str:
+    """Format the value of a flag in the syntax of the command line."""
+    match value:
+        case tuple():
+            return ",".join(value)
+        case Seconds():
+            return duration_text(value)
+        case bool():
+            return str(value).lower()
+        case _:
+            return str(value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +173,22 @@ class Command:
         return matches[0] if len(matches) == 1 else None
 
 
+def define_command(
+    usage: str,
+    short: str,
+    run: Callable[[Sequence[str], Options], None],
+    flags: tuple[Flag, ...] = (),
+    **attributes: Any,
+) -> Command:
+    """Define a command that runs a function. `attributes` are other attributes of `Command`.
+
+    Args:
+        usage: the full path and the arguments, such as `etcdpyctl lease grant <ttl>`.
+    """
+    *parents, name = takewhile(lambda word: word[0].isalpha(), usage.split())
+    return Command(name, short, f"{usage} [flags]", flags, run=run, parents=tuple(parents), **attributes)
+
+
 @dataclass(frozen=True, slots=True)
 class Invocation:
     """A parsed command line: the command to run, its arguments and its options."""
@@ -179,6 +196,11 @@ class Invocation:
     command: Command
     arguments: tuple[str, ...]
     options: Options
+
+    def run(self) -> None:
+        """Run the command."""
+        assert self.command.run is not None, f"{self.command.path} has no function to run"
+        self.command.run(self.arguments, self.options)
 
 
 class HelpRequested(Exception):

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-__all__ = ["Progress", "file_progress"]
 
 INTERVAL_S: Final = 0.2
 BAR_COLUMNS: Final = 20
@@ -62,6 +61,9 @@ class Progress:
 
     def advance(self, amount: int) -> None:
         self._done += amount
+
+    def advance_to(self, amount: int) -> None:
+        self._done = amount
 
     def _keep_drawing(self) -> None:
         while not self._ended.wait(INTERVAL_S):

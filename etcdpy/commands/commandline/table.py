@@ -1,4 +1,4 @@
-"""Tables with box-drawing borders, as etcdctl and etcdutl print them for `--write-out=table`."""
+"""Tables: with borders, as etcdctl and etcdutl print them for `--write-out=table`, or as plain columns."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ from etcdpy.commands.commandline.go_text import trim_space
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-__all__ = ["table_text"]
 
 
 def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -25,6 +23,16 @@ def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
         cells = zip(row, widths, strict=True)
         lines.append(_line([" " * (width - _display_width(cell)) + cell for cell, width in cells]))
     return "".join([*lines, _border("└┴┘", widths)])
+
+
+def columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]], *, is_numeric: bool = False) -> str:
+    """Return a table without borders. `is_numeric` right-aligns all columns but the last, which has names."""
+    rows = [[heading.upper() for heading in headings], *rows]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)][:-1]
+    if is_numeric:
+        widths = [max(width, 10) for width in widths]
+    align, gap = (str.rjust, " ") if is_numeric else (str.ljust, "  ")
+    return "".join(f"{gap.join(map(align, row, widths))}  {row[-1]}\n" for row in rows)
 
 
 def _border(corners: str, widths: Sequence[int]) -> str:

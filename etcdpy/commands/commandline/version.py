@@ -8,8 +8,6 @@ from typing import Final
 
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
-__all__ = ["API_VERSION", "version_text"]
-
 API_VERSION: Final = ETCD_VERSION.rpartition(".")[0]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.errors import check_argument_count
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.proto import rpc_pb2 as pb
@@ -20,16 +20,14 @@ GET_ALARMS: Final = pb.AlarmRequest(action=pb.AlarmRequest.GET)
 
 def list_alarms(arguments: Sequence[str], options: Options) -> None:
     """Print the active alarms."""
-    if arguments:
-        raise CommandError("alarm list command accepts no arguments", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 0, "alarm list command accepts no arguments")
     client = open_client(options)
     client.printer.show(responses.alarms(client.call(rpcs.ALARM, GET_ALARMS)))
 
 
 def disarm_alarms(arguments: Sequence[str], options: Options) -> None:
     """Deactivate all alarms."""
-    if arguments:
-        raise CommandError("alarm disarm command accepts no arguments", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 0, "alarm disarm command accepts no arguments")
     client = open_client(options)
     disarmed = pb.AlarmResponse()
     for alarm in client.call(rpcs.ALARM, GET_ALARMS).alarms:

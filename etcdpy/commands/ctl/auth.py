@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.client.keys import UNBOUNDED, prefix_end
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.commandline.go_text import first_field
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client, read_password
-from etcdpy.commands.ctl.key_ranges import UNBOUNDED, prefix_end
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.text_input import as_argument, text_bytes
@@ -30,55 +30,54 @@ ROLE_EXISTS: Final = "etcdserver: role name already exists"
 ROOT: Final = "root"
 
 
-def _check_count(arguments: Sequence[str], count: int, text: str) -> None:
-    if len(arguments) != count:
-        raise CommandError(text, EXIT_BAD_ARGUMENTS)
-
-
 def _call(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any) -> Any:
     return client.call(rpc, request, no_timeout=True)
 
 
+def _confirm(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any, text: str) -> None:
+    """Send a request whose response has no payload. The simple format prints `text`."""
+    client.printer.show(responses.confirmation(_call(client, rpc, request), text))
+
+
+def _call_tolerating(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any, tolerated: str) -> bool:
+    """Send a request. Return False if it fails with the text `tolerated`; raise CommandError otherwise."""
+    try:
+        client.try_call(rpc, request)
+    except EtcdError as error:
+        if error.text != tolerated:
+            raise CommandError(go_error_text(error)) from error
+        return False
+    return True
+
+
 def auth_enable(arguments: Sequence[str], options: Options) -> None:
     """Enable authentication. If the user `root` does not have the role `root`, grant it first."""
-    _check_count(arguments, 0, "auth enable command does not accept any arguments")
+    check_argument_count(arguments, 0, "auth enable command does not accept any arguments")
     client = open_client(options)
-    try:
-        client.try_call(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
-    except EtcdError as error:
-        if error.text != NO_ROOT_ROLE:
-            raise CommandError(go_error_text(error)) from error
-        _grant_root_role(client)
+    if not _call_tolerating(client, rpcs.AUTH_ENABLE, pb.AuthEnableRequest(), NO_ROOT_ROLE):
+        _call_tolerating(client, rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT), ROLE_EXISTS)
+        client.call(rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
         client.call(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
     write("Authentication Enabled\n")
 
 
-def _grant_root_role(client: CommandClient) -> None:
-    try:
-        client.try_call(rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT))
-    except EtcdError as error:
-        if error.text != ROLE_EXISTS:
-            raise CommandError(go_error_text(error)) from error
-    client.call(rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
-
-
 def auth_disable(arguments: Sequence[str], options: Options) -> None:
     """Disable authentication."""
-    _check_count(arguments, 0, "auth disable command does not accept any arguments")
+    check_argument_count(arguments, 0, "auth disable command does not accept any arguments")
     open_client(options).call(rpcs.AUTH_DISABLE, pb.AuthDisableRequest())
     write("Authentication Disabled\n")
 
 
 def auth_status(arguments: Sequence[str], options: Options) -> None:
     """Print whether authentication is enabled."""
-    _check_count(arguments, 0, "auth status command does not accept any arguments")
+    check_argument_count(arguments, 0, "auth status command does not accept any arguments")
     client = open_client(options)
     client.printer.show(responses.auth_status(client.call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())))
 
 
 def user_add(arguments: Sequence[str], options: Options) -> None:
     """Add a user. The password comes from a flag, from `user:password`, from a prompt or from stdin."""
-    _check_count(arguments, 1, "user add command requires user name as its argument")
+    check_argument_count(arguments, 1, "user add command requires user name as its argument")
     name, password = arguments[0], ""
     has_no_password = options.is_set("no-password")
     if not has_no_password:
@@ -92,7 +91,7 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
     request = pb.AuthUserAddRequest(
         name=name, password=password, options=auth.UserAddOptions(no_password=has_no_password)
     )
-    client.printer.show(responses.confirmation(_call(client, rpcs.USER_ADD, request), f"User {name} created"))
+    _confirm(client, rpcs.USER_ADD, request, f"User {name} created")
 
 
 def _read_new_password(name: str, options: Options) -> str:
@@ -109,15 +108,15 @@ def _read_new_password(name: str, options: Options) -> str:
 
 def user_delete(arguments: Sequence[str], options: Options) -> None:
     """Delete a user."""
-    _check_count(arguments, 1, "user delete command requires user name as its argument")
+    check_argument_count(arguments, 1, "user delete command requires user name as its argument")
     client = open_client(options)
-    response = _call(client, rpcs.USER_DELETE, pb.AuthUserDeleteRequest(name=arguments[0]))
-    client.printer.show(responses.confirmation(response, f"User {arguments[0]} deleted"))
+    request = pb.AuthUserDeleteRequest(name=arguments[0])
+    _confirm(client, rpcs.USER_DELETE, request, f"User {arguments[0]} deleted")
 
 
 def user_get(arguments: Sequence[str], options: Options) -> None:
     """Print the roles of a user. With `--detail`, also print the permissions of each role."""
-    _check_count(arguments, 1, "user get command requires user name as its argument")
+    check_argument_count(arguments, 1, "user get command requires user name as its argument")
     name = arguments[0]
     client = open_client(options)
     response = _call(client, rpcs.USER_GET, pb.AuthUserGetRequest(name=name))
@@ -134,59 +133,56 @@ def user_get(arguments: Sequence[str], options: Options) -> None:
 
 def user_list(arguments: Sequence[str], options: Options) -> None:
     """List all users."""
-    _check_count(arguments, 0, "user list command requires no arguments")
+    check_argument_count(arguments, 0, "user list command requires no arguments")
     client = open_client(options)
     client.printer.show(responses.users(_call(client, rpcs.USER_LIST, pb.AuthUserListRequest())))
 
 
 def user_passwd(arguments: Sequence[str], options: Options) -> None:
     """Change the password of a user."""
-    _check_count(arguments, 1, "user passwd command requires user name as its argument")
+    check_argument_count(arguments, 1, "user passwd command requires user name as its argument")
     password = _read_new_password(arguments[0], options)
     client = open_client(options)
     request = pb.AuthUserChangePasswordRequest(name=arguments[0], password=password)
-    client.printer.show(
-        responses.confirmation(_call(client, rpcs.USER_CHANGE_PASSWORD, request), "Password updated")
-    )
+    _confirm(client, rpcs.USER_CHANGE_PASSWORD, request, "Password updated")
 
 
 def user_grant_role(arguments: Sequence[str], options: Options) -> None:
     """Grant a role to a user."""
-    _check_count(arguments, 2, "user grant command requires user name and role name as its argument")
+    check_argument_count(arguments, 2, "user grant command requires user name and role name as its argument")
     user, role = arguments
     client = open_client(options)
-    response = _call(client, rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=user, role=role))
-    client.printer.show(responses.confirmation(response, f"Role {role} is granted to user {user}"))
+    request = pb.AuthUserGrantRoleRequest(user=user, role=role)
+    _confirm(client, rpcs.USER_GRANT_ROLE, request, f"Role {role} is granted to user {user}")
 
 
 def user_revoke_role(arguments: Sequence[str], options: Options) -> None:
     """Revoke a role from a user."""
-    _check_count(arguments, 2, "user revoke-role requires user name and role name as its argument")
+    check_argument_count(arguments, 2, "user revoke-role requires user name and role name as its argument")
     user, role = arguments
     client = open_client(options)
-    response = _call(client, rpcs.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name=user, role=role))
-    client.printer.show(responses.confirmation(response, f"Role {role} is revoked from user {user}"))
+    request = pb.AuthUserRevokeRoleRequest(name=user, role=role)
+    _confirm(client, rpcs.USER_REVOKE_ROLE, request, f"Role {role} is revoked from user {user}")
 
 
 def role_add(arguments: Sequence[str], options: Options) -> None:
     """Add a role."""
-    _check_count(arguments, 1, "role add command requires role name as its argument")
+    check_argument_count(arguments, 1, "role add command requires role name as its argument")
     client = open_client(options)
-    response = _call(client, rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=arguments[0]))
-    client.printer.show(responses.confirmation(response, f"Role {arguments[0]} created"))
+    _confirm(client, rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=arguments[0]), f"Role {arguments[0]} created")
 
 
 def role_delete(arguments: Sequence[str], options: Options) -> None:
     """Delete a role."""
-    _check_count(arguments, 1, "role delete command requires role name as its argument")
+    check_argument_count(arguments, 1, "role delete command requires role name as its argument")
     client = open_client(options)
-    response = _call(client, rpcs.ROLE_DELETE, pb.AuthRoleDeleteRequest(role=arguments[0]))
-    client.printer.show(responses.confirmation(response, f"Role {arguments[0]} deleted"))
+    request = pb.AuthRoleDeleteRequest(role=arguments[0])
+    _confirm(client, rpcs.ROLE_DELETE, request, f"Role {arguments[0]} deleted")
 
 
 def role_get(arguments: Sequence[str], options: Options) -> None:
     """Print the permissions of a role."""
-    _check_count(arguments, 1, "role get command requires role name as its argument")
+    check_argument_count(arguments, 1, "role get command requires role name as its argument")
     client = open_client(options)
     response = _call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=arguments[0]))
     client.printer.show(responses.role(response, arguments[0]))
@@ -194,7 +190,7 @@ def role_get(arguments: Sequence[str], options: Options) -> None:
 
 def role_list(arguments: Sequence[str], options: Options) -> None:
     """List all roles."""
-    _check_count(arguments, 0, "role list command requires no arguments")
+    check_argument_count(arguments, 0, "role list command requires no arguments")
     client = open_client(options)
     client.printer.show(responses.roles(_call(client, rpcs.ROLE_LIST, pb.AuthRoleListRequest())))
 
@@ -211,8 +207,7 @@ def role_grant_permission(arguments: Sequence[str], options: Options) -> None:
     client = open_client(options)
     permission = auth.Permission(permType=kind.upper(), key=key, range_end=end)
     request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
-    response = _call(client, rpcs.ROLE_GRANT_PERMISSION, request)
-    client.printer.show(responses.confirmation(response, f"Role {role} updated"))
+    _confirm(client, rpcs.ROLE_GRANT_PERMISSION, request, f"Role {role} updated")
 
 
 def role_revoke_permission(arguments: Sequence[str], options: Options) -> None:
@@ -224,7 +219,6 @@ def role_revoke_permission(arguments: Sequence[str], options: Options) -> None:
     key, end = _key_range(arguments[1:], options)
     client = open_client(options)
     request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)
-    response = _call(client, rpcs.ROLE_REVOKE_PERMISSION, request)
     first = arguments[1]
     if not end:
         revoked = f"key {first}"
@@ -232,9 +226,8 @@ def role_revoke_permission(arguments: Sequence[str], options: Options) -> None:
         revoked = f"range [{first}, <open ended>"
     else:
         revoked = f"range [{first}, {os.fsdecode(end)})"
-    client.printer.show(
-        responses.confirmation(response, f"Permission of {revoked} is revoked from role {role}")
-    )
+    text = f"Permission of {revoked} is revoked from role {role}"
+    _confirm(client, rpcs.ROLE_REVOKE_PERMISSION, request, text)
 
 
 def _key_range(words: Sequence[str], options: Options) -> tuple[bytes, bytes]:

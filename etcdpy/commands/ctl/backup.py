@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, Unimplemented
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.commandline.errors import CommandError, check_argument_count
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.printer import Output, write
@@ -27,11 +27,9 @@ MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, Mak
 
 def now(arguments: Sequence[str], options: Options) -> None:
     """Take a base snapshot on the first endpoint with continuous backup, wait, and print its revision."""
-    if arguments:
-        raise CommandError("backup now does not accept any arguments", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 0, "backup now does not accept any arguments")
     client = open_client(options)
-    if client.printer.format not in ("simple", "json"):
-        raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    client.printer.require_format("simple", "json")
     with Progress("Taking a base snapshot", in_bytes=False):
         base = _make_base(client)
     if client.printer.format == "json":

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
+from etcdpy.client.keys import prefix_end
 from etcdpy.client.settings import Endpoint
 from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CommandError
 from etcdpy.commands.commandline.go_text import quote
 from etcdpy.commands.ctl.client import go_error_text, open_client
-from etcdpy.commands.ctl.key_ranges import prefix_end
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.doctor.sockets import Dialer

@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import re
 import sys
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
@@ -29,13 +30,12 @@ from etcdpy.commands.commandline.errors import (
     EXIT_ERROR,
     CommandError,
 )
-from etcdpy.commands.commandline.parser import Options, Seconds
+from etcdpy.commands.commandline.parser import Options, value_text
 from etcdpy.commands.ctl import flags
 from etcdpy.commands.ctl.connection_log import note_failure
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.commands.ctl.standard_input import read_line
-from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting, looks_secret
 from etcdpy.foundation.text_input import BOM, as_argument
@@ -43,17 +43,13 @@ from etcdpy.foundation.text_input import BOM, as_argument
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from google.protobuf.message import Message
-
     from etcdpy.client.errors import EtcdError
-    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
+    from etcdpy.client.rpcs import Request, Response, ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Settings, Tls
     from etcdpy.client.transport.caller import Caller
     from etcdpy.client.transport.sync_transport import SyncTransport
     from etcdpy.commands.commandline.parser import Value
 
-    Request = TypeVar("Request", bound=Message)
-    Response = TypeVar("Response", bound=Message)
 
 # Environment variables that `watch` reads. They have no corresponding flags.
 WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
@@ -92,13 +88,10 @@ class CommandClient:
 
     def authenticate(self) -> None:
         """Fetch an auth token if a user is set. As in etcdctl, a failure exits with EXIT_BAD_CONNECTION."""
-        from etcdpy.client.errors import EtcdError
         from etcdpy.client.sync_async import run_sync
 
-        try:
+        with command_errors(EXIT_BAD_CONNECTION):
             run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
-        except EtcdError as error:
-            raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
 
     @property
     def command_timeout(self) -> float:
@@ -129,12 +122,8 @@ class CommandClient:
             endpoint: send the request to this endpoint only.
             code: exit code if the call fails.
         """
-        from etcdpy.client.errors import EtcdError
-
-        try:
+        with command_errors(code):
             return self.try_call(rpc, request, timeout=timeout, no_timeout=no_timeout, endpoint=endpoint)
-        except EtcdError as error:
-            raise CommandError(go_error_text(error), code) from error
 
     def try_call(
         self,
@@ -263,15 +252,7 @@ def _log_flags(values: Mapping[str, Value]) -> None:
     """Write the values of the global flags to standard error, without passwords."""
     for name in sorted(flag.name for flag in flags.GLOBAL):
         value = values[name]
-        match value:
-            case tuple():
-                text = f"[{','.join(map(hide_in_setting, value))}]"
-            case Seconds():
-                text = duration_text(value)
-            case bool():
-                text = str(value).lower()
-            case _:
-                text = str(value)
+        text = f"[{','.join(map(hide_in_setting, value))}]" if isinstance(value, tuple) else value_text(value)
         is_secret = name in SECRET_FLAGS or (name == "user" and ":" in text)
         sys.stderr.write(f"{variable_name(name)}={hide_in_setting(text, is_secret=is_secret)}\n")
 
@@ -347,6 +328,17 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
         password = as_argument(read_line(keep_mark=keep_mark)).removesuffix("\n").removesuffix("\r")
         write("\n")
     return password
+
+
+@contextmanager
+def command_errors(code: int = EXIT_ERROR, template: str = "{}") -> Iterator[None]:
+    """Convert an EtcdError to a CommandError whose message is `template`, filled with Go's error text."""
+    from etcdpy.client.errors import EtcdError
+
+    try:
+        yield
+    except EtcdError as error:
+        raise CommandError(template.format(go_error_text(error)), code) from error
 
 
 def go_error_text(error: EtcdError) -> str:

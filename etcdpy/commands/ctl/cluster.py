@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.client import rpcs
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_BAD_FEATURE,
+    CommandError,
+    check_argument_count,
+)
 from etcdpy.commands.commandline.go_text import parse_uint, quote
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import open_client
@@ -19,8 +25,7 @@ if TYPE_CHECKING:
 
 
 def _parse_member_id(arguments: Sequence[str]) -> int:
-    if len(arguments) != 1:
-        raise CommandError("member ID is not provided", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "member ID is not provided")
     try:
         return parse_uint(arguments[0], 16)
     except ValueError as error:
@@ -43,8 +48,6 @@ def member_add(arguments: Sequence[str], options: Options) -> None:
         hints = "".join(f", did you mean --peer-urls={url}" for url in urls)
         raise CommandError(f"too many arguments{hints}", EXIT_BAD_ARGUMENTS)
     name, urls = arguments[0], _parse_peer_urls(options)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     _check_urls(urls)
     learner = options.is_set("learner")
@@ -80,20 +83,15 @@ def _check_urls(urls: Sequence[str]) -> None:
 def member_remove(arguments: Sequence[str], options: Options) -> None:
     """Remove a member from the cluster."""
     member = _parse_member_id(arguments)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     response = client.call(rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member))
-    cluster = response.header.cluster_id
-    text = f"Member {member:16x} removed from cluster {cluster:16x}"
+    text = f"Member {member:16x} removed from cluster {response.header.cluster_id:16x}"
     client.printer.show(responses.member_change(response, text, client.printer))
 
 
 def member_update(arguments: Sequence[str], options: Options) -> None:
     """Change the peer URLs of a member."""
     member, urls = _parse_member_id(arguments), _parse_peer_urls(options)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     _check_urls(urls)
     response = client.call(rpcs.MEMBER_UPDATE, pb.MemberUpdateRequest(ID=member, peerURLs=urls))
@@ -104,8 +102,6 @@ def member_update(arguments: Sequence[str], options: Options) -> None:
 def member_promote(arguments: Sequence[str], options: Options) -> None:
     """Promote a learner to a voting member."""
     member = _parse_member_id(arguments)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     response = client.call(rpcs.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=member))
     text = f"Member {member:16x} promoted in cluster {response.header.cluster_id:16x}"
@@ -114,8 +110,6 @@ def member_promote(arguments: Sequence[str], options: Options) -> None:
 
 def member_list(arguments: Sequence[str], options: Options) -> None:
     """Print the members of the cluster."""
-    from etcdpy.client import rpcs
-
     consistency = options.text("consistency")
     if consistency not in ("l", "s"):
         # etcdctl always prints "l" here, not the value of the flag.
@@ -127,14 +121,11 @@ def member_list(arguments: Sequence[str], options: Options) -> None:
 
 def move_leader(arguments: Sequence[str], options: Options) -> None:
     """Transfer leadership to another member. One of the endpoints must be the current leader."""
-    if len(arguments) != 1:
-        raise CommandError("move-leader command needs 1 argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "move-leader command needs 1 argument")
     try:
         target = parse_uint(arguments[0], 16)
     except ValueError as error:
         raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     endpoints = client.settings.endpoints
     for endpoint in endpoints:
@@ -176,8 +167,6 @@ def _parse_version(arguments: Sequence[str]) -> str:
 def _downgrade(
     options: Options, verb: str, action: pb.DowngradeRequest.DowngradeAction, version: str
 ) -> None:
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     response = client.call(rpcs.DOWNGRADE, pb.DowngradeRequest(action=action, version=version))
     text = f"Downgrade {verb} success, cluster version {printable(response.version)}"

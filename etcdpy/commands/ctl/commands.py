@@ -8,17 +8,16 @@ from __future__ import annotations
 
 import os
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.commands.commandline.completion import SHELLS
-from etcdpy.commands.commandline.parser import Command, Flag, Options
+from etcdpy.commands.commandline.parser import Command, Flag, Options, define_command
 from etcdpy.commands.ctl import flags, help_texts
 from etcdpy.commands.ctl.help_texts import NAME
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-__all__ = ["ROOT"]
 
 # Sections of the program's help page.
 KEYS: Final = "Key-value commands"
@@ -39,38 +38,10 @@ def _import_on_run(module: str, function: str) -> Callable[[Sequence[str], Optio
     return run
 
 
-def _command(
-    path: str,
-    short: str,
-    module: str,
-    function: str,
-    flags: tuple[Flag, ...] = (),
-    *,
-    usage: str = "",
-    long: str = "",
-    example: str = "",
-    title: str = "",
-) -> Command:
-    """Define a command that runs `function` in `etcdpy.commands.ctl.<module>`.
-
-    Args:
-        path: the names of the parent groups and of the command, separated by spaces.
-        flags: the command's flags.
-        usage: arguments after the command's name in the usage line.
-    """
-    *parents, name = path.split()
-    words = " ".join((NAME, path, *([usage] if usage else []), "[flags]"))
-    return Command(
-        name,
-        short,
-        usage=words,
-        flags=flags,
-        run=_import_on_run(module, function),
-        parents=(NAME, *parents),
-        long=long,
-        example=example,
-        title=title,
-    )
+def _command(usage: str, short: str, target: str, flags: tuple[Flag, ...] = (), **attributes: Any) -> Command:
+    """Define a command whose `target` is `module.function` in this package. See `define_command`."""
+    run = _import_on_run(*target.rsplit(".", 1))
+    return define_command(f"{NAME} {usage}", short, run, flags, **attributes)
 
 
 def _group(name: str, title: str, about: str, *commands: Command, flags: tuple[Flag, ...] = ()) -> Command:
@@ -83,24 +54,20 @@ LEASE: Final = _group(
     "lease",
     KEYS,
     "Lease related commands",
-    _command("lease grant", "Creates leases", "lease", "grant", usage="<ttl>"),
-    _command("lease revoke", "Revokes leases", "lease", "revoke", usage="<leaseID>"),
+    _command("lease grant <ttl>", "Creates leases", "lease.grant"),
+    _command("lease revoke <leaseID>", "Revokes leases", "lease.revoke"),
     _command(
-        "lease timetolive",
+        "lease timetolive <leaseID> [options]",
         "Get lease information",
-        "lease",
-        "time_to_live",
+        "lease.time_to_live",
         flags.TIME_TO_LIVE,
-        usage="<leaseID> [options]",
     ),
-    _command("lease list", "List all active leases", "lease", "leases"),
+    _command("lease list", "List all active leases", "lease.leases"),
     _command(
-        "lease keep-alive",
+        "lease keep-alive [options] <leaseID>",
         "Keeps leases alive (renew)",
-        "lease",
-        "keep_alive",
+        "lease.keep_alive",
         flags.KEEP_ALIVE,
-        usage="[options] <leaseID>",
     ),
 )
 
@@ -109,38 +76,29 @@ MEMBER: Final = _group(
     MAINTENANCE,
     "Membership related commands",
     _command(
-        "member add",
+        "member add <memberName> [options]",
         "Adds a member into the cluster",
-        "cluster",
-        "member_add",
+        "cluster.member_add",
         flags.MEMBER_ADD,
-        usage="<memberName> [options]",
     ),
+    _command("member remove <memberID>", "Removes a member from the cluster", "cluster.member_remove"),
     _command(
-        "member remove", "Removes a member from the cluster", "cluster", "member_remove", usage="<memberID>"
-    ),
-    _command(
-        "member update",
+        "member update <memberID> [options]",
         "Updates a member in the cluster",
-        "cluster",
-        "member_update",
+        "cluster.member_update",
         flags.MEMBER_UPDATE,
-        usage="<memberID> [options]",
     ),
     _command(
         "member list",
         "Lists all members in the cluster",
-        "cluster",
-        "member_list",
+        "cluster.member_list",
         flags.MEMBER_LIST,
         long=help_texts.MEMBER_LIST,
     ),
     _command(
-        "member promote",
+        "member promote <memberID>",
         "Promotes a non-voting member in the cluster",
-        "cluster",
-        "member_promote",
-        usage="<memberID>",
+        "cluster.member_promote",
         long="Promotes a non-voting learner member to a voting one in the cluster.",
     ),
 )
@@ -152,21 +110,18 @@ ENDPOINT: Final = _group(
     _command(
         "endpoint health",
         "Checks the healthiness of endpoints specified in `--endpoints` flag",
-        "endpoint",
-        "health",
+        "endpoint.health",
     ),
     _command(
         "endpoint status",
         "Prints out the status of endpoints specified in `--endpoints` flag",
-        "endpoint",
-        "status",
+        "endpoint.status",
         long=help_texts.ENDPOINT_STATUS,
     ),
     _command(
         "endpoint hashkv",
         "Prints the KV history hash for each endpoint in --endpoints",
-        "endpoint",
-        "hashkv",
+        "endpoint.hashkv",
         flags.HASH,
     ),
     flags=flags.CLUSTER,
@@ -176,8 +131,8 @@ ALARM: Final = _group(
     "alarm",
     MAINTENANCE,
     "Alarm related commands",
-    _command("alarm disarm", "Disarms all alarms", "alarm", "disarm_alarms"),
-    _command("alarm list", "Lists all alarms", "alarm", "list_alarms"),
+    _command("alarm disarm", "Disarms all alarms", "alarm.disarm_alarms"),
+    _command("alarm list", "Lists all alarms", "alarm.list_alarms"),
 )
 
 SNAPSHOT: Final = Command(
@@ -185,11 +140,9 @@ SNAPSHOT: Final = Command(
     "Manages etcd node snapshots",
     commands=(
         _command(
-            "snapshot save",
+            "snapshot save <filename>",
             "Stores an etcd node backend snapshot to a given file",
-            "snapshot",
-            "save",
-            usage="<filename>",
+            "snapshot.save",
             example=help_texts.SNAPSHOT_EXAMPLES,
         ),
     ),
@@ -202,9 +155,9 @@ AUTH: Final = _group(
     "auth",
     AUTHENTICATION,
     "Enable or disable authentication",
-    _command("auth enable", "Enables authentication", "auth", "auth_enable"),
-    _command("auth disable", "Disables authentication", "auth", "auth_disable"),
-    _command("auth status", "Returns authentication status", "auth", "auth_status"),
+    _command("auth enable", "Enables authentication", "auth.auth_enable"),
+    _command("auth disable", "Disables authentication", "auth.auth_disable"),
+    _command("auth status", "Returns authentication status", "auth.auth_status"),
 )
 
 USER: Final = _group(
@@ -212,44 +165,25 @@ USER: Final = _group(
     AUTHENTICATION,
     "User related commands",
     _command(
-        "user add",
-        "Adds a new user",
-        "auth",
-        "user_add",
-        flags.USER_ADD,
-        usage="<user name or user:password> [options]",
+        "user add <user name or user:password> [options]", "Adds a new user", "auth.user_add", flags.USER_ADD
     ),
-    _command("user delete", "Deletes a user", "auth", "user_delete", usage="<user name>"),
+    _command("user delete <user name>", "Deletes a user", "auth.user_delete"),
     _command(
-        "user get",
+        "user get <user name> [options]",
         "Gets detailed information of a user",
-        "auth",
-        "user_get",
+        "auth.user_get",
         flags.USER_GET,
-        usage="<user name> [options]",
     ),
-    _command("user list", "Lists all users", "auth", "user_list"),
+    _command("user list", "Lists all users", "auth.user_list"),
     _command(
-        "user passwd",
+        "user passwd <user name> [options]",
         "Changes password of user",
-        "auth",
-        "user_passwd",
+        "auth.user_passwd",
         flags.USER_PASSWORD,
-        usage="<user name> [options]",
     ),
+    _command("user grant-role <user name> <role name>", "Grants a role to a user", "auth.user_grant_role"),
     _command(
-        "user grant-role",
-        "Grants a role to a user",
-        "auth",
-        "user_grant_role",
-        usage="<user name> <role name>",
-    ),
-    _command(
-        "user revoke-role",
-        "Revokes a role from a user",
-        "auth",
-        "user_revoke_role",
-        usage="<user name> <role name>",
+        "user revoke-role <user name> <role name>", "Revokes a role from a user", "auth.user_revoke_role"
     ),
 )
 
@@ -257,25 +191,21 @@ ROLE: Final = _group(
     "role",
     AUTHENTICATION,
     "Role related commands",
-    _command("role add", "Adds a new role", "auth", "role_add", usage="<role name>"),
-    _command("role delete", "Deletes a role", "auth", "role_delete", usage="<role name>"),
-    _command("role get", "Gets detailed information of a role", "auth", "role_get", usage="<role name>"),
-    _command("role list", "Lists all roles", "auth", "role_list"),
+    _command("role add <role name>", "Adds a new role", "auth.role_add"),
+    _command("role delete <role name>", "Deletes a role", "auth.role_delete"),
+    _command("role get <role name>", "Gets detailed information of a role", "auth.role_get"),
+    _command("role list", "Lists all roles", "auth.role_list"),
     _command(
-        "role grant-permission",
+        "role grant-permission [options] <role name> <permission type> <key> [endkey]",
         "Grants a key to a role",
-        "auth",
-        "role_grant_permission",
+        "auth.role_grant_permission",
         flags.GRANT,
-        usage="[options] <role name> <permission type> <key> [endkey]",
     ),
     _command(
-        "role revoke-permission",
+        "role revoke-permission <role name> <key> [endkey]",
         "Revokes a key from a role",
-        "auth",
-        "role_revoke_permission",
+        "auth.role_revoke_permission",
         flags.REVOKE,
-        usage="<role name> <key> [endkey]",
     ),
 )
 
@@ -283,21 +213,12 @@ CHECK: Final = _group(
     "check",
     UTILITY,
     "commands for checking properties of the etcd cluster",
+    _command("check perf [options]", "Check the performance of the etcd cluster", "check.perf", flags.PERF),
     _command(
-        "check perf",
-        "Check the performance of the etcd cluster",
-        "check",
-        "perf",
-        flags.PERF,
-        usage="[options]",
-    ),
-    _command(
-        "check datascale",
+        "check datascale [options]",
         "Check the memory usage of holding data for different workloads on a given server endpoint.",
-        "check",
-        "datascale",
+        "check.datascale",
         flags.SCALE,
-        usage="[options]",
         long=help_texts.CHECK_DATASCALE,
     ),
 )
@@ -307,46 +228,33 @@ DOWNGRADE: Final = _group(
     MAINTENANCE,
     "Downgrade related commands",
     _command(
-        "downgrade validate",
+        "downgrade validate <TARGET_VERSION>",
         "Validate downgrade capability before starting downgrade",
-        "cluster",
-        "downgrade_validate",
-        usage="<TARGET_VERSION>",
+        "cluster.downgrade_validate",
     ),
     _command(
-        "downgrade enable",
-        "Start a downgrade action to cluster",
-        "cluster",
-        "downgrade_enable",
-        usage="<TARGET_VERSION>",
+        "downgrade enable <TARGET_VERSION>", "Start a downgrade action to cluster", "cluster.downgrade_enable"
     ),
     _command(
-        "downgrade cancel",
-        "Cancel the ongoing downgrade action to cluster",
-        "cluster",
-        "downgrade_cancel",
+        "downgrade cancel", "Cancel the ongoing downgrade action to cluster", "cluster.downgrade_cancel"
     ),
 )
 
-USAGE: Final = Command(
-    "usage",
+USAGE: Final = _command(
+    "usage [prefix]",
     "Shows what uses space in the database and how to free it",
-    usage=f"{NAME} usage [prefix] [flags]",
-    flags=flags.USAGE,
-    run=_import_on_run("usage", "usage"),
-    parents=(NAME,),
+    "usage.usage",
+    flags.USAGE,
     long=help_texts.USAGE,
     example=help_texts.USAGE_EXAMPLES,
     title=MAINTENANCE,
     is_addition=True,
 )
-DOCTOR: Final = Command(
+DOCTOR: Final = _command(
     "doctor",
     "Diagnoses cluster problems and suggests remedies",
-    usage=f"{NAME} doctor [flags]",
-    flags=flags.DOCTOR,
-    run=_import_on_run("doctor", "doctor"),
-    parents=(NAME,),
+    "doctor.doctor",
+    flags.DOCTOR,
     long=help_texts.DOCTOR,
     example=help_texts.DOCTOR_EXAMPLES,
     title=MAINTENANCE,
@@ -355,20 +263,16 @@ DOCTOR: Final = Command(
 BACKUP: Final = Command(
     "backup",
     "Manages the continuous backup of members with --backup-url",
-    commands=(
-        _command("backup now", "Takes a base snapshot, waits and prints its revision", "backup", "now"),
-    ),
+    commands=(_command("backup now", "Takes a base snapshot, waits and prints its revision", "backup.now"),),
     parents=(NAME,),
     title=MAINTENANCE,
     is_addition=True,
 )
-ROLLBACK: Final = Command(
-    "rollback",
+ROLLBACK: Final = _command(
+    "rollback <key> [--prefix] --to-rev=<revision>",
     "Restores a key or prefix to an earlier revision, using new writes",
-    usage=f"{NAME} rollback <key> [--prefix] --to-rev=<revision> [flags]",
-    flags=flags.ROLLBACK,
-    run=_import_on_run("rollback.command", "rollback"),
-    parents=(NAME,),
+    "rollback.command.rollback",
+    flags.ROLLBACK,
     long=help_texts.ROLLBACK,
     example=help_texts.ROLLBACK_EXAMPLES,
     title=KEYS,
@@ -384,50 +288,40 @@ ROOT: Final = Command(
     titles=(KEYS, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY),
     commands=(
         _command(
-            "get",
+            "get [options] <key> [range_end]",
             "Gets the key or a range of keys",
-            "kv",
-            "get",
+            "kv.get",
             flags.GET,
-            usage="[options] <key> [range_end]",
             title=KEYS,
         ),
         _command(
-            "put",
+            "put [options] <key> <value> (<value> can also be given from stdin)",
             "Puts the given key into the store",
-            "kv",
-            "put",
+            "kv.put",
             flags.PUT,
-            usage="[options] <key> <value> (<value> can also be given from stdin)",
             long=help_texts.PUT,
             title=KEYS,
         ),
         _command(
-            "del",
+            "del [options] <key> [range_end]",
             "Removes the specified key or range of keys [key, range_end)",
-            "kv",
-            "delete",
+            "kv.delete",
             flags.DELETE,
-            usage="[options] <key> [range_end]",
             title=KEYS,
         ),
         _command(
-            "txn",
+            "txn [options]",
             "Txn processes all the requests in one transaction",
-            "txn",
-            "txn",
+            "txn.txn",
             flags.TXN,
-            usage="[options]",
             long=help_texts.TXN,
             title=KEYS,
         ),
         _command(
-            "compaction",
+            "compaction [options] <revision>",
             "Compacts the event history in etcd",
-            "kv",
-            "compaction",
+            "kv.compaction",
             flags.COMPACTION,
-            usage="[options] <revision>",
             title=KEYS,
         ),
         ROLLBACK,
@@ -435,8 +329,7 @@ ROOT: Final = Command(
         _command(
             "defrag",
             "Defragments the storage of the etcd members with given endpoints",
-            "endpoint",
-            "defrag",
+            "endpoint.defrag",
             flags.CLUSTER,
             title=MAINTENANCE,
         ),
@@ -445,51 +338,41 @@ ROOT: Final = Command(
         BACKUP,
         ENDPOINT,
         _command(
-            "move-leader",
+            "move-leader <transferee-member-id>",
             "Transfers leadership to another etcd cluster member.",
-            "cluster",
-            "move_leader",
-            usage="<transferee-member-id>",
+            "cluster.move_leader",
             title=MAINTENANCE,
         ),
         _command(
-            "watch",
+            "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
             "Watches events stream on keys or prefixes",
-            "watch",
-            "watch",
+            "watch.watch",
             flags.WATCH,
-            usage="[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
             title=KEYS,
         ),
-        _command("version", f"Prints the version of {NAME}", "main", "version", title=UTILITY),
+        _command("version", f"Prints the version of {NAME}", "main.version", title=UTILITY),
         LEASE,
         MEMBER,
         SNAPSHOT,
         _command(
-            "make-mirror",
+            "make-mirror [options] <destination>",
             "Makes a mirror at the destination etcd cluster",
-            "mirror",
-            "make_mirror",
+            "mirror.make_mirror",
             flags.MIRROR,
-            usage="[options] <destination>",
             title=UTILITY,
         ),
         _command(
-            "lock",
+            "lock <lockname> [exec-command arg1 arg2 ...]",
             "Acquires a named lock",
-            "lock",
-            "lock",
+            "lock.lock",
             flags.LOCK,
-            usage="<lockname> [exec-command arg1 arg2 ...]",
             title=CONCURRENCY,
         ),
         _command(
-            "elect",
+            "elect <election-name> [proposal]",
             "Observes and participates in leader election",
-            "lock",
-            "elect",
+            "lock.elect",
             flags.ELECT,
-            usage="<election-name> [proposal]",
             title=CONCURRENCY,
         ),
         AUTH,
@@ -506,6 +389,6 @@ ROOT: Final = Command(
             title=UTILITY,
         ),
         DOWNGRADE,
-        _command("options", "Show the global command-line flags", "main", "global_options", title=UTILITY),
+        _command("options", "Show the global command-line flags", "main.global_options", title=UTILITY),
     ),
 )

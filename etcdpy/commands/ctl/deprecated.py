@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import sys
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.parser import Command, Flag, Options
+from etcdpy.commands.commandline.parser import Command, Flag, Options, define_command
 from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT
 
 if TYPE_CHECKING:
@@ -39,15 +40,8 @@ def command_tree() -> Command:
 
 
 def _moved(path: str, flags: tuple[Flag, ...]) -> Command:
-    *parents, name = path.split()
-    return Command(
-        name,
-        _warning(path),
-        usage=f"{ROOT.name} {path} <filename> [flags]",
-        flags=flags,
-        run=lambda arguments, options: _run_etcdpyutl(path, flags, arguments, options),
-        parents=(ROOT.name, *parents),
-    )
+    run = partial(_run_etcdpyutl, path, flags)
+    return define_command(f"{ROOT.name} {path} <filename>", _warning(path), run, flags)
 
 
 def _defrag() -> Command:

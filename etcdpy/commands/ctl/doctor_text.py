@@ -6,7 +6,7 @@ import textwrap
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.table import table_text
+from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.usage_text import LINE_LETTERS
 from etcdpy.operations.doctor.pages import page_of
 from etcdpy.operations.doctor.report import Program, safe_text
@@ -28,7 +28,7 @@ def report_text(report: Report, *, has_borders: bool, program: Program | None = 
     parts = [_paragraph(f"{verdict} {report.summary}")]
     if report.members:
         rows = [[safe_text(cell) or "-" for cell in _cells(member)] for member in report.members]
-        parts.append(table_text(list(HEADINGS), rows) if has_borders else _columns(rows))
+        parts.append((table_text if has_borders else columns_text)(HEADINGS, rows))
     notes = (_paragraph(note, "    ") for note in report.notes)
     parts += ["".join(_findings(report, program or Program())), "".join(notes), "".join(_unchecked(report))]
     return "\n".join(filter(None, parts))
@@ -37,12 +37,6 @@ def report_text(report: Report, *, has_borders: bool, program: Program | None = 
 def _cells(row: MemberRow) -> list[str]:
     sizes = [human_bytes(size) if size else "" for size in (row.size_bytes, row.quota_bytes)]
     return [row.name, row.id, row.role, row.url, row.server, *sizes]
-
-
-def _columns(rows: list[list[str]]) -> str:
-    rows = [[heading.upper() for heading in HEADINGS], *rows]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return "".join("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
 
 
 def _findings(report: Report, program: Program) -> Iterator[str]:

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError
+from etcdpy.client.errors import TEXT_PERMISSION_DENIED, EtcdError
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.alarm import GET_ALARMS
-from etcdpy.commands.ctl.client import go_error_text, open_client
-from etcdpy.commands.ctl.fields_format import alarm_name
+from etcdpy.commands.ctl.client import command_errors, go_error_text, open_client
+from etcdpy.commands.ctl.fields_format import EndpointHealth, alarm_name
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
@@ -22,11 +22,10 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from etcdpy.client.rpcs import Request, Response, UnaryRpc
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.client import CommandClient
 
-# The server returns this error only after the quorum has confirmed the read, so the cluster is healthy.
-PERMISSION_DENIED: Final = "etcdserver: permission denied"
 PROBE_KEY: Final = b"health"
 
 
@@ -34,11 +33,8 @@ def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
     """Return the endpoints from the command line or, with `--cluster`, the client URLs of all members."""
     if not client.options.is_set("cluster"):
         return client.settings.endpoints
-    try:
+    with command_errors(template="failed to fetch endpoints from etcd cluster member list: {}"):
         response = client.try_call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
-    except EtcdError as error:
-        text = f"failed to fetch endpoints from etcd cluster member list: {go_error_text(error)}"
-        raise CommandError(text) from error
     # Escape control characters: such a URL is unreachable anyway, and the error message prints it.
     return tuple(printable(url) for member in response.members for url in member.clientURLs)
 
@@ -64,22 +60,23 @@ def health(arguments: Sequence[str], options: Options) -> None:
         raise CommandError("unhealthy cluster")
 
 
-def _check_health(client: CommandClient, endpoint: str) -> responses.EndpointHealth:
+def _check_health(client: CommandClient, endpoint: str) -> EndpointHealth:
     try:
         endpoint_client = client.for_endpoint(endpoint)
     except CommandError as failure:
-        return responses.EndpointHealth(endpoint, health=False, error=str(failure))
+        return EndpointHealth(endpoint, health=False, error=str(failure))
     started = time.monotonic()
     error = ""
     try:
         endpoint_client.try_call(rpcs.RANGE, pb.RangeRequest(key=PROBE_KEY))
     except EtcdError as failure:
-        error = "" if failure.text == PERMISSION_DENIED else go_error_text(failure)
+        # The server denies the permission only after the quorum has confirmed the read, so it is healthy.
+        error = "" if failure.text == TEXT_PERMISSION_DENIED else go_error_text(failure)
     took = duration_text(time.monotonic() - started)
     if not error:
         error = _describe_alarms(endpoint_client)
     endpoint_client.close()
-    return responses.EndpointHealth(endpoint, health=not error, took=took, error=error)
+    return EndpointHealth(endpoint, health=not error, took=took, error=error)
 
 
 def _describe_alarms(client: CommandClient) -> str:
@@ -95,38 +92,35 @@ def _describe_alarms(client: CommandClient) -> str:
 def status(arguments: Sequence[str], options: Options) -> None:
     """Print the status of each endpoint: sizes, leader, term and index."""
     client = open_client(options)
-    results = []
-    has_failed = False
-    for endpoint in _select_endpoints(client):
-        try:
-            response = client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=endpoint)
-        except EtcdError as error:
-            has_failed = True
-            sys.stderr.write(f"Failed to get the status of endpoint {endpoint} ({go_error_text(error)})\n")
-        else:
-            results.append(responses.EndpointStatus(endpoint, response))
+    results, failure = _call_each(client, rpcs.STATUS, pb.StatusRequest(), "status")
     client.printer.show(responses.endpoint_status(results))
-    if has_failed:
+    if failure:
         raise CommandError("", EXIT_ERROR)
 
 
 def hashkv(arguments: Sequence[str], options: Options) -> None:
     """Print the hash of each endpoint's keys."""
     client = open_client(options)
-    request = pb.HashKVRequest(revision=options.number("rev"))
-    results = []
-    failure = ""
-    for endpoint in _select_endpoints(client):
-        try:
-            response = client.try_call(rpcs.HASH_KV, request, endpoint=endpoint)
-        except EtcdError as error:
-            failure = go_error_text(error)
-            sys.stderr.write(f"Failed to get the hash of endpoint {endpoint} ({failure})\n")
-        else:
-            results.append(responses.EndpointHash(endpoint, response))
+    results, failure = _call_each(
+        client, rpcs.HASH_KV, pb.HashKVRequest(revision=options.number("rev")), "hash"
+    )
     client.printer.show(responses.endpoint_hash(results))
     if failure:
         raise CommandError(failure)
+
+
+def _call_each(
+    client: CommandClient, rpc: UnaryRpc[Request, Response], request: Request, subject: str
+) -> tuple[list[tuple[str, Response]], str]:
+    """Call each endpoint and print the failures. Return the responses by endpoint, and the last failure."""
+    results, failure = [], ""
+    for endpoint in _select_endpoints(client):
+        try:
+            results.append((endpoint, client.try_call(rpc, request, endpoint=endpoint)))
+        except EtcdError as error:
+            failure = go_error_text(error)
+            sys.stderr.write(f"Failed to get the {subject} of endpoint {endpoint} ({failure})\n")
+    return results, failure
 
 
 def defrag(arguments: Sequence[str], options: Options) -> None:

@@ -5,15 +5,15 @@ Each response type has a generator that yields its lines. `in_hex` is the value 
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.commands.commandline.go_text import quote
+from etcdpy.commands.commandline.go_text import bool_text, quote
 from etcdpy.foundation.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.commands.ctl.responses import EndpointHash, EndpointHealth, EndpointStatus
     from etcdpy.proto import kv_pb2 as kv
     from etcdpy.proto import rpc_pb2 as pb
 
@@ -46,16 +46,12 @@ def _pair_lines(pair: kv.KeyValue, in_hex: bool, prefix: str = "") -> Iterator[s
     yield f'"{prefix}Lease" : {_lease_id(pair.lease, in_hex)}'
 
 
-def _bool_text(value: bool) -> str:
-    return "true" if value else "false"
-
-
 def get(response: pb.RangeResponse, in_hex: bool) -> Iterator[str]:
     """Yield the key-value pairs and their total number."""
     yield from header(response, in_hex)
     for pair in response.kvs:
         yield from _pair_lines(pair, in_hex)
-    yield f'"More" : {_bool_text(response.more)}'
+    yield f'"More" : {bool_text(response.more)}'
     yield f'"Count" : {response.count}'
 
 
@@ -77,7 +73,7 @@ def delete(response: pb.DeleteRangeResponse, in_hex: bool) -> Iterator[str]:
 def txn(response: pb.TxnResponse, in_hex: bool) -> Iterator[str]:
     """Yield the response of each operation."""
     yield from header(response, in_hex)
-    yield f'"Succeeded" : {_bool_text(response.succeeded)}'
+    yield f'"Succeeded" : {bool_text(response.succeeded)}'
     for operation in response.responses:
         match operation.WhichOneof("response"):
             case "response_range":
@@ -134,7 +130,7 @@ def members(response: pb.MemberListResponse, in_hex: bool) -> Iterator[str]:
             yield f'"PeerURL" : {quote(url)}'
         for url in member.clientURLs:
             yield f'"ClientURL" : {quote(url)}'
-        yield f'"IsLearner" : {_bool_text(member.isLearner)}'
+        yield f'"IsLearner" : {bool_text(member.isLearner)}'
         yield ""
 
 
@@ -154,20 +150,29 @@ def alarm_name(alarm: pb.AlarmMember) -> str:
     return str(known.name) if known is not None else str(alarm.alarm)
 
 
+@dataclass(frozen=True, slots=True)
+class EndpointHealth:
+    """Result of the health check of one endpoint; `took` is a duration in Go's notation."""
+
+    endpoint: str
+    health: bool
+    took: str = ""
+    error: str = ""
+
+
 def endpoint_health(results: list[EndpointHealth]) -> Iterator[str]:
     """Yield the health of each endpoint, followed by an empty line."""
     for result in results:
         yield f'"Endpoint" : {quote(result.endpoint)}'
-        yield f'"Health" : {_bool_text(result.health)}'
+        yield f'"Health" : {bool_text(result.health)}'
         yield f'"Took" : {result.took}'
         yield f'"Error" : {result.error}'
         yield ""
 
 
-def endpoint_status(results: list[EndpointStatus], in_hex: bool) -> Iterator[str]:
+def endpoint_status(results: list[tuple[str, pb.StatusResponse]], in_hex: bool) -> Iterator[str]:
     """Yield the status of each endpoint, followed by an empty line."""
-    for result in results:
-        status = result.response
+    for endpoint, status in results:
         yield from header(status, in_hex)
         yield f'"Version" : {quote(status.version)}'
         yield f'"StorageVersion" : {quote(status.storageVersion)}'
@@ -175,23 +180,23 @@ def endpoint_status(results: list[EndpointStatus], in_hex: bool) -> Iterator[str
         yield f'"DBSizeInUse" : {status.dbSizeInUse}'
         yield f'"DBSizeQuota" : {status.dbSizeQuota}'
         yield f'"Leader" : {status.leader}'
-        yield f'"IsLearner" : {_bool_text(status.isLearner)}'
+        yield f'"IsLearner" : {bool_text(status.isLearner)}'
         yield f'"RaftIndex" : {status.raftIndex}'
         yield f'"RaftAppliedIndex" : {status.raftAppliedIndex}'
         yield f'"Errors" : [{printable(" ".join(status.errors))}]'
-        yield f'"Endpoint" : {quote(result.endpoint)}'
+        yield f'"Endpoint" : {quote(endpoint)}'
         yield f'"DowngradeTargetVersion" : {quote(status.downgradeInfo.targetVersion)}'
-        yield f'"DowngradeEnabled" : {_bool_text(status.downgradeInfo.enabled)}'
+        yield f'"DowngradeEnabled" : {bool_text(status.downgradeInfo.enabled)}'
         yield ""
 
 
-def endpoint_hash(results: list[EndpointHash], in_hex: bool) -> Iterator[str]:
+def endpoint_hash(results: list[tuple[str, pb.HashKVResponse]], in_hex: bool) -> Iterator[str]:
     """Yield the HashKV of each endpoint, followed by an empty line."""
-    for result in results:
-        yield from header(result.response, in_hex)
-        yield f'"Endpoint" : {quote(result.endpoint)}'
-        yield f'"Hash" : {result.response.hash}'
-        yield f'"HashRevision" : {result.response.hash_revision}'
+    for endpoint, response in results:
+        yield from header(response, in_hex)
+        yield f'"Endpoint" : {quote(endpoint)}'
+        yield f'"Hash" : {response.hash}'
+        yield f'"HashRevision" : {response.hash_revision}'
         yield ""
 
 

@@ -54,24 +54,24 @@ def _value_json(value: Any) -> object:
 
 def grant_json(response: pb.LeaseGrantResponse) -> JsonObject:
     """Convert the response to `lease grant`."""
-    return {**_header_json(response), "ID": response.ID, "TTL": response.TTL, "Error": response.error}
+    return {**message_json(response.header), "ID": response.ID, "TTL": response.TTL, "Error": response.error}
 
 
 def keep_alive_json(response: pb.LeaseKeepAliveResponse) -> JsonObject:
     """Convert a lease keep-alive response."""
-    return {**_header_json(response), "ID": response.ID, "TTL": response.TTL}
+    return {**message_json(response.header), "ID": response.ID, "TTL": response.TTL}
 
 
 def time_to_live_json(response: pb.LeaseTimeToLiveResponse) -> JsonObject:
     """Convert the response to `lease timetolive`."""
     keys = list(response.keys) or None
     numbers = {"id": response.ID, "ttl": response.TTL, "granted-ttl": response.grantedTTL}
-    return {**_header_json(response), **numbers, "keys": keys}
+    return {**message_json(response.header), **numbers, "keys": keys}
 
 
 def leases_json(response: pb.LeaseLeasesResponse) -> JsonObject:
     """Convert the list of leases."""
-    return {**_header_json(response), "leases": [{"id": lease.ID} for lease in response.leases]}
+    return {**message_json(response.header), "leases": [{"id": lease.ID} for lease in response.leases]}
 
 
 def watch_json(response: pb.WatchResponse) -> JsonObject:
@@ -90,36 +90,13 @@ def watch_json(response: pb.WatchResponse) -> JsonObject:
 
 def membership_json_with_hex_ids(response: Any) -> JsonObject:
     """Convert a membership response for `--hex`, which formats all ids as hexadecimal strings."""
-    header = response.header
-    fields: JsonObject = {
-        "header": {
-            "cluster_id": f"{header.cluster_id:x}",
-            "member_id": f"{header.member_id:x}",
-            **_without_zeros({"revision": header.revision, "raft_term": header.raft_term}),
-        }
-    }
+    fields: JsonObject = {"header": _with_hex_ids(response.header, "cluster_id", "member_id")}
     if "member" in response.DESCRIPTOR.fields_by_name:
-        fields["member"] = _member_json_with_hex_id(response.member)
-    return fields | {"members": [_member_json_with_hex_id(member) for member in response.members]}
+        fields["member"] = _with_hex_ids(response.member, "ID")
+    return fields | {"members": [_with_hex_ids(member, "ID") for member in response.members]}
 
 
-def _member_json_with_hex_id(member: pb.Member) -> JsonObject:
-    return {
-        "ID": f"{member.ID:x}",
-        **_without_zeros(
-            {
-                "name": member.name,
-                "peerURLs": list(member.peerURLs),
-                "clientURLs": list(member.clientURLs),
-                "isLearner": member.isLearner,
-            }
-        ),
-    }
-
-
-def _without_zeros(fields: JsonObject) -> JsonObject:
-    return {name: value for name, value in fields.items() if value}
-
-
-def _header_json(response: Any) -> JsonObject:
-    return message_json(response.header)
+def _with_hex_ids(message: Message, *names: str) -> JsonObject:
+    """Convert a message whose first fields are ids. They are included even if they are zero."""
+    ids: JsonObject = {name: f"{getattr(message, name):x}" for name in names}
+    return ids | {name: value for name, value in message_json(message).items() if name not in ids}

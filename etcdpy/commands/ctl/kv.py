@@ -9,11 +9,17 @@ import sys
 import time
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
+from etcdpy.client import rpcs
+from etcdpy.client.keys import UNBOUNDED, prefix_end
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_BAD_FEATURE,
+    CommandError,
+    check_argument_count,
+)
 from etcdpy.commands.commandline.go_text import parse_int, quote
 from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import CommandClient, go_error_text, open_client
-from etcdpy.commands.ctl.key_ranges import UNBOUNDED, prefix_end
+from etcdpy.commands.ctl.client import CommandClient, command_errors, open_client
 from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
@@ -43,8 +49,6 @@ DELETE_DELAY_SECONDS: Final = 2.0
 def get(arguments: Sequence[str], options: Options) -> None:
     """Print the key-value pairs of a key or a range of keys."""
     request = range_request(arguments, options)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     response = (
         _range_stream(client, request) if options.is_set("stream") else client.call(rpcs.RANGE, request)
@@ -61,15 +65,10 @@ def get(arguments: Sequence[str], options: Options) -> None:
 
 def _range_stream(client: CommandClient, request: pb.RangeRequest) -> pb.RangeResponse:
     """Read a range with the RangeStream RPC and merge its responses into one. Raises CommandError."""
-    from etcdpy.client import rpcs
-    from etcdpy.client.errors import EtcdError
-
     merged = pb.RangeResponse()
-    try:
+    with command_errors():
         for response in client.receive(rpcs.RANGE_STREAM, request, client.command_timeout):
             merged.MergeFrom(response.range_response)
-    except EtcdError as error:
-        raise CommandError(go_error_text(error), EXIT_ERROR) from error
     return merged
 
 
@@ -145,8 +144,6 @@ def key_range(arguments: Sequence[str], options: Options) -> tuple[bytes, bytes]
 def put(arguments: Sequence[str], options: Options) -> None:
     """Store a value under a key."""
     request = put_request(arguments, options)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     client.printer.show(responses.put(client.call(rpcs.PUT, request), client.printer))
 
@@ -191,8 +188,6 @@ def _missing_put_arguments() -> CommandError:
 def delete(arguments: Sequence[str], options: Options) -> None:
     """Delete a key or a range of keys."""
     request = delete_request(arguments, options)
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     client.printer.show(responses.delete(client.call(rpcs.DELETE_RANGE, request), client.printer))
 
@@ -220,14 +215,11 @@ def delete_request(arguments: Sequence[str], options: Options) -> pb.DeleteRange
 
 def compaction(arguments: Sequence[str], options: Options) -> None:
     """Discard the history before a revision."""
-    if len(arguments) != 1:
-        raise CommandError("compaction command needs 1 argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "compaction command needs 1 argument")
     try:
         revision = parse_int(arguments[0])
     except ValueError as error:
         raise CommandError(str(error)) from error
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     request = pb.CompactionRequest(revision=revision, physical=options.is_set("physical"))
     client.call(rpcs.COMPACT, request)

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, CommandError
+from etcdpy.client import rpcs
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_BAD_CONNECTION,
+    CommandError,
+    check_argument_count,
+)
 from etcdpy.commands.commandline.go_text import parse_int
 from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.client import command_errors, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -26,45 +32,30 @@ def _parse_lease_id(text: str) -> int:
 
 def grant(arguments: Sequence[str], options: Options) -> None:
     """Create a lease."""
-    if len(arguments) != 1:
-        raise CommandError("lease grant command needs TTL argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "lease grant command needs TTL argument")
     try:
         seconds = parse_int(arguments[0])
     except ValueError as error:
         raise CommandError(f"bad TTL ({error})", EXIT_BAD_ARGUMENTS) from error
-    from etcdpy.client import rpcs
-    from etcdpy.client.errors import EtcdError
-
     client = open_client(options)
-    try:
+    with command_errors(template="failed to grant lease ({})"):
         response = client.try_call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=seconds))
-    except EtcdError as error:
-        raise CommandError(f"failed to grant lease ({go_error_text(error)})") from error
     client.printer.show(responses.grant(response))
 
 
 def revoke(arguments: Sequence[str], options: Options) -> None:
     """Revoke a lease, which deletes its keys."""
-    if len(arguments) != 1:
-        raise CommandError("lease revoke command needs 1 argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "lease revoke command needs 1 argument")
     lease = _parse_lease_id(arguments[0])
-    from etcdpy.client import rpcs
-    from etcdpy.client.errors import EtcdError
-
     client = open_client(options)
-    try:
+    with command_errors(template="failed to revoke lease ({})"):
         response = client.try_call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease))
-    except EtcdError as error:
-        raise CommandError(f"failed to revoke lease ({go_error_text(error)})") from error
     client.printer.show(responses.confirmation(response, f"lease {lease:016x} revoked"))
 
 
 def time_to_live(arguments: Sequence[str], options: Options) -> None:
     """Print the granted and the remaining TTL of a lease."""
-    if len(arguments) != 1:
-        raise CommandError("lease timetolive command needs lease ID as argument", EXIT_BAD_ARGUMENTS)
-    from etcdpy.client import rpcs
-
+    check_argument_count(arguments, 1, "lease timetolive command needs lease ID as argument")
     client = open_client(options)
     keys = options.is_set("keys")
     request = pb.LeaseTimeToLiveRequest(ID=_parse_lease_id(arguments[0]), keys=keys)
@@ -74,8 +65,6 @@ def time_to_live(arguments: Sequence[str], options: Options) -> None:
 
 def leases(arguments: Sequence[str], options: Options) -> None:
     """List all leases."""
-    from etcdpy.client import rpcs
-
     client = open_client(options)
     response = client.call(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest(), code=EXIT_BAD_CONNECTION)
     client.printer.show(responses.leases(response))
@@ -83,16 +72,16 @@ def leases(arguments: Sequence[str], options: Options) -> None:
 
 def keep_alive(arguments: Sequence[str], options: Options) -> None:
     """Keep renewing a lease until it expires or is revoked. With `--once`, renew it only once."""
-    if len(arguments) != 1:
-        raise CommandError("lease keep-alive command needs lease ID as argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "lease keep-alive command needs lease ID as argument")
     lease = _parse_lease_id(arguments[0])
-    from etcdpy.commands.ctl.streams import LEASE_NOT_FOUND, renew_once, renewals
+    from etcdpy.client.lease_stream import TEXT_NOT_FOUND
+    from etcdpy.commands.ctl.streams import renew_once, renewals
 
     client = open_client(options)
     if options.is_set("once"):
         response = renew_once(client, lease)
         if response.TTL <= 0:
-            raise CommandError(LEASE_NOT_FOUND, EXIT_BAD_CONNECTION)
+            raise CommandError(TEXT_NOT_FOUND, EXIT_BAD_CONNECTION)
         client.printer.show(responses.keep_alive(response))
         return
     for response in renewals(client, lease):

@@ -12,7 +12,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
-from etcdpy.commands.commandline.help import flag_lines, help_text, usage_text
+from etcdpy.commands.commandline.help import flag_lines, help_text, report_usage_error
 from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
@@ -20,8 +20,6 @@ from etcdpy.foundation.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-__all__ = ["ROOT", "main"]
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -32,16 +30,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     forget_failures()
     try:
-        invocation = _parse(sys.argv[1:] if argv is None else argv)
-        assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
-        invocation.command.run(invocation.arguments, invocation.options)
+        _parse(sys.argv[1:] if argv is None else argv).run()
     except HelpRequested as request:
         hint = (
             f'Use "{ROOT.name} options" for a list of global command-line options (applies to all commands).'
         )
         sys.stdout.write(f"{help_text(ROOT, request.command)}{hint}\n")
     except UsageError as error:
-        return _report_usage_error(error)
+        return report_usage_error(ROOT, error)
     except CommandError as error:
         write_causes()
         if str(error):
@@ -79,16 +75,6 @@ def _parse(argv: Sequence[str]) -> Invocation:
         if not deprecated.is_requested(error.command, argv):
             raise
     return parse(deprecated.command_tree(), argv, by_prefix=True)
-
-
-def _report_usage_error(error: UsageError) -> int:
-    """Print the error and the usage of the command; return the exit code."""
-    if str(error).startswith("Unknown help topic"):
-        sys.stderr.write(f"{error}\n{usage_text(ROOT, ROOT)}")
-        return 0
-    usage = f"{error.hint}\n" if error.command is None else usage_text(ROOT, error.command) + "\n"
-    sys.stderr.write(f"Error: {error}\n{usage}")
-    return EXIT_ERROR
 
 
 def version(arguments: Sequence[str], options: Options) -> None:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import threading
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import TEXT_COMPACTED, EtcdError
+from etcdpy.client.errors import TEXT_COMPACTED
 from etcdpy.client.etcdctl_settings import TlsOptions
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.ctl.client import create_client, go_error_text, open_client, read_credentials
-from etcdpy.commands.ctl.key_ranges import prefix_end
+from etcdpy.client.keys import prefix_end
+from etcdpy.client.paging import read_pages
+from etcdpy.client.sync_async import iterate_sync
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
+from etcdpy.commands.ctl.client import command_errors, create_client, open_client, read_credentials
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
@@ -51,18 +54,16 @@ class Mirror:
     def copy_all(self) -> int:
         """Copy a consistent snapshot of all keys with the prefix, and return its revision."""
         start, end = self._range
-        revision = 0
-        while True:
-            request = pb.RangeRequest(key=start, range_end=end, limit=PAGE_KEYS, revision=revision)
-            response = self._source.call(rpcs.RANGE, request, no_timeout=True)
-            revision = revision or response.header.revision
-            for pair in response.kvs:
-                put = pb.PutRequest(key=self._target_key(pair.key), value=pair.value)
-                self._target.call(rpcs.PUT, put, no_timeout=True)
-                self.copied += 1
-            if not response.more:
-                return revision
-            start = response.kvs[-1].key + b"\0"
+        request, revision = pb.RangeRequest(key=start, range_end=end, limit=PAGE_KEYS), 0
+        read = partial(self._source.caller.call, rpcs.RANGE, timeout=None)
+        with command_errors():
+            for page in iterate_sync(read_pages(read, request)):
+                revision = revision or page.header.revision
+                for pair in page.kvs:
+                    put = pb.PutRequest(key=self._target_key(pair.key), value=pair.value)
+                    self._target.call(rpcs.PUT, put, no_timeout=True)
+                    self.copied += 1
+        return revision
 
     def follow(self, revision: int) -> None:
         """Copy all changes starting at `revision`, until the watch ends. Raises CommandError."""
@@ -70,15 +71,13 @@ class Mirror:
         watch = ResumingWatch(
             self._source, pb.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
         )
-        try:
+        with command_errors():
             for response in watch.responses():
                 if response.canceled:
                     text = TEXT_COMPACTED if response.compact_revision else printable(response.cancel_reason)
                     raise CommandError(text)
                 for operations in self._transactions(response.events):
                     self._target.call(rpcs.TXN, pb.TxnRequest(success=operations), no_timeout=True)
-        except EtcdError as error:
-            raise CommandError(go_error_text(error)) from error
 
     def _transactions(self, events: Iterable[kv.Event]) -> Iterator[list[pb.RequestOp]]:
         """Group events into transactions and yield the operations of each.
@@ -106,8 +105,7 @@ class Mirror:
 
 def make_mirror(arguments: Sequence[str], options: Options) -> None:
     """Mirror keys until an error occurs. Print the number of copied keys every 30 seconds."""
-    if len(arguments) != 1:
-        raise CommandError("make-mirror takes one destination argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "make-mirror takes one destination argument")
     source = open_client(options)
     tls = TlsOptions(
         cert=options.text("dest-cert"),

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     # A table's column headings and rows.
     Table = tuple[list[str], list[list[str]]]
 
-__all__ = ["Output", "Printer", "write"]
 
 FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")
 
@@ -52,6 +51,11 @@ class Printer:
         """Raise CommandError if the output format is unknown."""
         if self.format not in FORMATS:
             raise CommandError("unsupported output format", EXIT_BAD_FEATURE)
+
+    def require_format(self, *formats: str) -> None:
+        """Raise CommandError unless the output format is one of these."""
+        if self.format not in formats:
+            raise CommandError(f"{self.format} not supported as output format", EXIT_BAD_FEATURE)
 
     def show(self, output: Output) -> None:
         """Write a result to standard output.

@@ -1,11 +1,14 @@
-"""Reads all keys with a prefix in small pages, to keep each request cheap for the server."""
+"""Reads all keys with a prefix in small pages, to keep each request cheap for the server.
+
+This does not use `etcdpy.client.paging`, because the end of the range also changes from page to page.
+"""
 
 from __future__ import annotations
 
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.key_ranges import prefix_end
+from etcdpy.client.keys import FIRST_KEY, prefix_end
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.sums import NAME_BYTES_MAX
 
@@ -22,7 +25,6 @@ PAGE_KEYS_MAX: Final = 256
 PAGE_BYTES: Final = 2 << 20
 # Narrow the requested key range if it contains more keys than this.
 RANGE_KEYS_MAX: Final = 4096
-FIRST_KEY: Final = b"\0"
 
 
 def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequence[KeyValue]]:

@@ -6,11 +6,11 @@ characters in names, URLs, versions and errors are escaped. Keys and values are 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from etcdpy.client.keys import UNBOUNDED, prefix_end
+from etcdpy.commands.commandline.go_text import bool_text
 from etcdpy.commands.ctl import fields_format, json_format
-from etcdpy.commands.ctl.key_ranges import UNBOUNDED, prefix_end
 from etcdpy.commands.ctl.printer import Output
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.sizes import human_bytes
@@ -106,8 +106,8 @@ def grant(response: pb.LeaseGrantResponse) -> Output:
     return _lease(
         response,
         f"lease {response.ID:016x} granted with TTL({response.TTL}s)",
-        lambda: json_format.grant_json(response),
-        lambda in_hex: fields_format.grant(response, in_hex),
+        json_format.grant_json,
+        fields_format.grant,
     )
 
 
@@ -116,8 +116,8 @@ def keep_alive(response: pb.LeaseKeepAliveResponse) -> Output:
     return _lease(
         response,
         f"lease {response.ID:016x} keepalived with TTL({response.TTL})",
-        lambda: json_format.keep_alive_json(response),
-        lambda in_hex: fields_format.grant(response, in_hex),
+        json_format.keep_alive_json,
+        fields_format.grant,
     )
 
 
@@ -132,33 +132,23 @@ def time_to_live(response: pb.LeaseTimeToLiveResponse, *, keys: bool) -> Output:
         text = f"{lease} {times}, attached keys([{names}])"
     else:
         text = f"{lease} {times}"
-    return _lease(
-        response,
-        text,
-        lambda: json_format.time_to_live_json(response),
-        lambda in_hex: fields_format.time_to_live(response, in_hex),
-    )
+    return _lease(response, text, json_format.time_to_live_json, fields_format.time_to_live)
 
 
 def leases(response: pb.LeaseLeasesResponse) -> Output:
     """Return the output of `lease list`."""
     lines = [f"found {len(response.leases)} leases", *(f"{lease.ID:016x}" for lease in response.leases)]
-    return _lease(
-        response,
-        "\n".join(lines),
-        lambda: json_format.leases_json(response),
-        lambda in_hex: fields_format.leases(response, in_hex),
-    )
+    return _lease(response, "\n".join(lines), json_format.leases_json, fields_format.leases)
 
 
 def _lease(
-    response: Any, text: str, json: Callable[[], object], fields: Callable[[bool], Iterator[str]]
+    response: Any, text: str, json: Callable[[Any], object], fields: Callable[[Any, bool], Iterator[str]]
 ) -> Output:
     # etcd's Go client has its own structs for these responses; etcdctl can marshal only their header.
     return Output(
         simple=lambda: text + "\n",
-        json=json,
-        fields=fields,
+        json=lambda: json(response),
+        fields=lambda in_hex: fields(response, in_hex),
         protobuf=response.header.SerializeToString,
     )
 
@@ -182,7 +172,7 @@ def member_list(response: pb.MemberListResponse, printer: Printer) -> Output:
             member.name,
             ",".join(member.peerURLs),
             ",".join(member.clientURLs),
-            _bool_text(member.isLearner),
+            bool_text(member.isLearner),
         ]
         for member in response.members
     ]
@@ -201,33 +191,7 @@ def _membership_json(response: Any, printer: Printer) -> object:
     return json_format.message_json(response)
 
 
-@dataclass(frozen=True, slots=True)
-class EndpointHealth:
-    """Result of the health check of one endpoint; `took` is a duration in Go's notation."""
-
-    endpoint: str
-    health: bool
-    took: str = ""
-    error: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class EndpointStatus:
-    """Status response of one endpoint."""
-
-    endpoint: str
-    response: pb.StatusResponse
-
-
-@dataclass(frozen=True, slots=True)
-class EndpointHash:
-    """HashKV response of one endpoint."""
-
-    endpoint: str
-    response: pb.HashKVResponse
-
-
-def endpoint_health(results: list[EndpointHealth]) -> Output:
+def endpoint_health(results: list[fields_format.EndpointHealth]) -> Output:
     """Return the output of `endpoint health`.
 
     `endpoint.health` prints the simple format itself, because that format uses both standard output and
@@ -243,27 +207,19 @@ def endpoint_health(results: list[EndpointHealth]) -> Output:
         fields=lambda _: fields_format.endpoint_health(results),
         table=lambda: (
             headings,
-            [[result.endpoint, _bool_text(result.health), result.took, result.error] for result in results],
+            [[result.endpoint, bool_text(result.health), result.took, result.error] for result in results],
         ),
     )
 
 
-def endpoint_status(results: list[EndpointStatus]) -> Output:
+def endpoint_status(results: list[tuple[str, pb.StatusResponse]]) -> Output:
     """Return the output of `endpoint status`: version, sizes, leader, term, index and errors."""
     headings = ["endpoint", "ID", "version", "storage version", "db size", "in use", "percentage not in use"]
-    headings += [
-        "quota",
-        "is leader",
-        "is learner",
-        "raft term",
-        "raft index",
-        "raft applied index",
-        "errors",
-    ]
-    headings += ["downgrade target version", "downgrade enabled"]
+    headings += ["quota", "is leader", "is learner", "raft term", "raft index", "raft applied index"]
+    headings += ["errors", "downgrade target version", "downgrade enabled"]
     return _endpoints(
-        (headings, [_status_row(result.endpoint, result.response) for result in results]),
-        lambda: [_endpoint_json(result.endpoint, "Status", result.response) for result in results],
+        (headings, [_status_row(endpoint, status) for endpoint, status in results]),
+        lambda: _endpoints_json(results, "Status"),
         lambda in_hex: fields_format.endpoint_status(results, in_hex),
     )
 
@@ -278,31 +234,31 @@ def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
         human_bytes(status.dbSizeInUse),
         f"{100 - status.dbSizeInUse * 100 // max(status.dbSize, 1)}%",
         human_bytes(status.dbSizeQuota),
-        _bool_text(status.leader == status.header.member_id),
-        _bool_text(status.isLearner),
+        bool_text(status.leader == status.header.member_id),
+        bool_text(status.isLearner),
         str(status.raftTerm),
         str(status.raftIndex),
         str(status.raftAppliedIndex),
         ", ".join(status.errors),
         status.downgradeInfo.targetVersion,
-        _bool_text(status.downgradeInfo.enabled),
+        bool_text(status.downgradeInfo.enabled),
     ]
 
 
-def endpoint_hash(results: list[EndpointHash]) -> Output:
+def endpoint_hash(results: list[tuple[str, pb.HashKVResponse]]) -> Output:
     """Return the output of `endpoint hashkv`."""
-    rows = [
-        [result.endpoint, str(result.response.hash), str(result.response.hash_revision)] for result in results
-    ]
+    rows = [[endpoint, str(response.hash), str(response.hash_revision)] for endpoint, response in results]
     return _endpoints(
         (["endpoint", "hash", "hash_revision"], rows),
-        lambda: [_endpoint_json(result.endpoint, "HashKV", result.response) for result in results],
+        lambda: _endpoints_json(results, "HashKV"),
         lambda in_hex: fields_format.endpoint_hash(results, in_hex),
     )
 
 
-def _endpoint_json(endpoint: str, name: str, response: Any) -> dict[str, object]:
-    return {"Endpoint": endpoint, name: json_format.message_json(response)}
+def _endpoints_json(results: list[tuple[str, Any]], name: str) -> object:
+    return [
+        {"Endpoint": endpoint, name: json_format.message_json(response)} for endpoint, response in results
+    ]
 
 
 def _endpoints(table: Table, json: Callable[[], object], fields: Callable[[bool], Iterator[str]]) -> Output:
@@ -311,10 +267,6 @@ def _endpoints(table: Table, json: Callable[[], object], fields: Callable[[bool]
 
 def _comma_separated(table: Table) -> str:
     return "".join(printable(", ".join(row)) + "\n" for row in table[1])
-
-
-def _bool_text(value: bool) -> str:
-    return "true" if value else "false"
 
 
 def alarms(response: pb.AlarmResponse) -> Output:
@@ -331,7 +283,7 @@ def alarms(response: pb.AlarmResponse) -> Output:
 
 def auth_status(response: pb.AuthStatusResponse) -> Output:
     """Return the output of `auth status`: whether authentication is enabled, and the auth revision."""
-    text = f"Authentication Status: {_bool_text(response.enabled)}\nAuthRevision: {response.authRevision}"
+    text = f"Authentication Status: {bool_text(response.enabled)}\nAuthRevision: {response.authRevision}"
     return confirmation(response, text, has_fields=False)
 
 

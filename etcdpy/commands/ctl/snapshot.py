@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
+from etcdpy.commands.commandline.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
@@ -27,8 +27,7 @@ if TYPE_CHECKING:
 
 def save(arguments: Sequence[str], options: Options) -> None:
     """Save a snapshot of one member. The file appears under its name only when it is complete."""
-    if len(arguments) != 1:
-        raise CommandError("snapshot save expects one argument <filename>", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "snapshot save expects one argument <filename>")
     path = arguments[0]
     client = open_client(options)
     endpoints = client.settings.endpoints

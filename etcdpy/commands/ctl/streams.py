@@ -7,32 +7,35 @@ resumes after the last revision received.
 from __future__ import annotations
 
 import queue
-import time
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+import threading
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, error_from_rpc
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, WatchEnded, error_from_rpc
 from etcdpy.client.lease_stream import LeaseStream, clock
 from etcdpy.client.sync_async import iterate_sync, run_sync
-from etcdpy.client.transport.retry import is_stream_interrupted
+from etcdpy.client.transport.retry import (
+    AUTHENTICATIONS_MAX,
+    is_stream_interrupted,
+    is_token_refusal_text,
+    is_token_refused,
+)
 from etcdpy.commands.commandline.errors import EXIT_BAD_CONNECTION, CommandError
-from etcdpy.commands.ctl.client import go_error_text
+from etcdpy.commands.ctl.client import command_errors, go_error_text
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator, Iterator
 
     from google.protobuf.message import Message
 
     from etcdpy.client.rpcs import BidirectionalRpc
     from etcdpy.commands.ctl.client import CommandClient
 
-    Request = TypeVar("Request", bound=Message)
-    Response = TypeVar("Response", bound=Message)
 
-LEASE_NOT_FOUND: Final = "etcdserver: requested lease not found"
 RETRY_SECONDS: Final = 0.5
 
 
@@ -76,10 +79,8 @@ def renew_once(client: CommandClient, lease: int) -> pb.LeaseKeepAliveResponse:
     """
     request = pb.LeaseKeepAliveRequest(ID=lease)
     call = client.caller.call(rpcs.LEASE_KEEP_ALIVE, request, timeout=client.command_timeout, repeatable=True)
-    try:
+    with command_errors(EXIT_BAD_CONNECTION):
         return run_sync(call)
-    except EtcdError as error:
-        raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
 
 
 class PrintableLeaseStream(LeaseStream):
@@ -112,49 +113,71 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
 
 
 class ResumingWatch:
-    """A watch that continues after the last received revision if its stream breaks."""
+    """A watch that continues after the last received revision if its stream breaks.
 
-    def __init__(self, client: CommandClient, request: pb.WatchCreateRequest) -> None:
+    The client library's `WatchStream` cannot serve here, because it hides the responses that commands print.
+
+    Args:
+        renews_token: log in again if the server rejects the token, instead of ending the watch.
+    """
+
+    def __init__(
+        self, client: CommandClient, request: pb.WatchCreateRequest, *, renews_token: bool = False
+    ) -> None:
         self._client = client
         self._request = request
+        self._renewals_max = AUTHENTICATIONS_MAX if renews_token else 0
         self._stream: BidirectionalStream | None = None
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
 
-    def responses(self) -> Iterator[pb.WatchResponse]:
-        """Yield the responses until the server cancels the watch. The last response contains the reason.
+    def responses(self) -> Generator[pb.WatchResponse]:
+        """Yield the responses until the watch is closed, or cancelled by a response that has the reason.
 
-        Responses that only confirm the creation are omitted, and fragments are joined. Raises EtcdError.
+        Responses that only confirm the creation are omitted. Raises EtcdError.
         """
-        pending = pb.WatchResponse()
-        while True:
+        caller, renewals = self._client.caller, 0
+        while not self._closed.is_set():
+            token, may_renew = "", renewals < self._renewals_max
             try:
-                self._stream = BidirectionalStream(self._client, rpcs.WATCH)
-                self._stream.send(pb.WatchRequest(create_request=self._request))
-                for response in self._stream.responses():
-                    if response.created and not response.canceled:
-                        self._record_position(response)
-                        continue
-                    if response.fragment:
-                        pending.events.extend(response.events)
-                        continue
-                    if pending.events:
-                        pending.events.extend(response.events)
-                        response.ClearField("events")
-                        response.events.extend(pending.events)
-                        pending = pb.WatchResponse()
-                    self._record_position(response)
-                    yield response
-                    if response.canceled:
-                        return
+                if self._renewals_max:
+                    token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))
+                with closing(self._read_stream()) as responses:
+                    for response in responses:
+                        if may_renew and is_token_refusal_text(response.cancel_reason):
+                            raise WatchEnded(response.cancel_reason)
+                        yield response
+                        if response.canceled:
+                            return
             except EtcdError as error:
+                if may_renew and is_token_refused(error):
+                    renewals += 1
+                    caller.discard_token(token)
+                    continue
                 if not is_stream_interrupted(error):
                     raise
-            pending = pb.WatchResponse()
-            time.sleep(RETRY_SECONDS)
+                renewals = 0
+            self._closed.wait(RETRY_SECONDS)
+
+    def _read_stream(self) -> Generator[pb.WatchResponse]:
+        """Open one stream and yield its responses until it ends. Raises EtcdError."""
+        with closing(BidirectionalStream(self._client, rpcs.WATCH)) as stream:
+            with self._lock:
+                if self._closed.is_set():
+                    return
+                stream.send(pb.WatchRequest(create_request=self._request))
+                self._stream = stream
+            for response in stream.responses():
+                if not response.canceled:
+                    self._record_position(response)
+                if response.canceled or not response.created:
+                    yield response
 
     def _record_position(self, response: pb.WatchResponse) -> None:
         """Update the revision at which a new stream would resume after this response."""
         if response.events:
-            self._request.start_revision = response.events[-1].kv.mod_revision + 1
+            # The last revision of a fragment may be incomplete, so a new stream repeats it.
+            self._request.start_revision = response.events[-1].kv.mod_revision + (not response.fragment)
         elif response.created and self._request.start_revision:
             pass  # events from the requested start revision have not arrived yet
         elif response.watch_id >= 0:  # requested progress notifications (id -1) may overtake events
@@ -167,6 +190,8 @@ class ResumingWatch:
             self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     def close(self) -> None:
-        """Cancel the watch."""
-        if self._stream is not None:
-            self._stream.close()
+        """Cancel the watch. May be called from any thread."""
+        with self._lock:
+            self._closed.set()
+            if self._stream is not None:
+                self._stream.close()

@@ -10,10 +10,11 @@ import re
 import sys
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CommandError
+from etcdpy.client import rpcs
+from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError, check_argument_count
 from etcdpy.commands.commandline.go_text import SPACES, parse_int, quote, split_words, trim_space, unquote
 from etcdpy.commands.commandline.help import usage_text
-from etcdpy.commands.commandline.parser import Command, HelpRequested, Options, UsageError, parse
+from etcdpy.commands.commandline.parser import Command, Flag, HelpRequested, Options, UsageError, parse
 from etcdpy.commands.ctl import flags, responses
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.kv import delete_request, put_request, range_request
@@ -47,10 +48,7 @@ TARGETS: Final = {
 
 def txn(arguments: Sequence[str], options: Options) -> None:
     """Read a transaction from standard input and send it."""
-    if arguments:
-        raise CommandError("txn command does not accept argument", EXIT_BAD_ARGUMENTS)
-    from etcdpy.client import rpcs
-
+    check_argument_count(arguments, 0, "txn command does not accept argument")
     client = open_client(options)
     interactive = options.is_set("interactive")
     request = pb.TxnRequest()
@@ -161,35 +159,17 @@ def parse_operation(line: str) -> pb.RequestOp:
             return pb.RequestOp(request_delete_range=delete_request(invocation.arguments, invocation.options))
 
 
-def _never_called(arguments: Sequence[str], options: Options) -> None:
-    """Placeholder for `Command.run`: a command without a function would be parsed as a group of commands."""
-    raise AssertionError("an operation of a transaction cannot run alone")
+def _operation(name: str, short: str, arguments: str, flags: tuple[Flag, ...]) -> Command:
+    # `run` is never called, but a command without a function would be parsed as a group of commands.
+    return Command(name, short, f"{name} [options] {arguments}", flags, run=lambda *_: None)
 
 
 OPERATIONS: Final = Command(
     "",
     "Operations of a transaction",
     commands=(
-        Command(
-            "get",
-            "Get a key or a range of keys",
-            usage="get [options] <key> [range_end]",
-            flags=flags.GET,
-            run=_never_called,
-        ),
-        Command(
-            "put",
-            "Store a value under a key",
-            usage="put [options] <key> <value>",
-            flags=flags.PUT,
-            run=_never_called,
-        ),
-        Command(
-            "del",
-            "Delete a key or a range of keys",
-            usage="del [options] <key> [range_end]",
-            flags=flags.DELETE,
-            run=_never_called,
-        ),
+        _operation("get", "Get a key or a range of keys", "<key> [range_end]", flags.GET),
+        _operation("put", "Store a value under a key", "<key> <value>", flags.PUT),
+        _operation("del", "Delete a key or a range of keys", "<key> [range_end]", flags.DELETE),
     ),
 )

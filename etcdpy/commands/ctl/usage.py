@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError, Unimplemented
+from etcdpy.client.errors import Unimplemented
 from etcdpy.client.sync_async import iterate_sync
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
-from etcdpy.commands.commandline.parser import Seconds
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.parser import value_text
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.client import command_errors, open_client
 from etcdpy.commands.ctl.help_texts import NAME
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.commands.ctl.usage_ranges import report_from_ranges
 from etcdpy.commands.ctl.usage_text import report_text
-from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
@@ -32,7 +31,6 @@ if TYPE_CHECKING:
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`, and a scan would show the proxy's clients
 # keys outside their namespace.
 SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResponse)
-FORMATS: Final = ("simple", "table", "json")
 # Flags that are copied into suggested commands. Passwords and tokens are excluded.
 CONNECTION_FLAGS: Final = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "cacert", "cert", "key", "user", "dial-timeout"),
@@ -40,19 +38,23 @@ CONNECTION_FLAGS: Final = (
 )
 
 
+class ScanProgress(Progress):
+    """Shows the number of scanned keys, whose total is not known in advance."""
+
+    def _text(self) -> str:
+        return f"{self._done:,} {self._label}" if self._done else ""
+
+
 def usage(arguments: Sequence[str], options: Options) -> None:
     """Print the report of the first endpoint that responds."""
     request = _parse_request(arguments, options)
     client = open_client(options)
-    if client.printer.format not in FORMATS:
-        raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    client.printer.require_format("simple", "table", "json")
     # The scan has no timeout by default, so use a Status RPC to find a responsive endpoint first.
     client.call(rpcs.STATUS, pb.StatusRequest())
     endpoint = client.caller.current_endpoint.text
-    try:
+    with command_errors():
         report = _scan(client, endpoint, request)
-    except EtcdError as error:
-        raise CommandError(go_error_text(error)) from error
     program = [NAME, *connection_flags(options)]
     if client.printer.format == "json":
         client.printer.show(Output(json=lambda: {"endpoint": endpoint, **report_json(report, program)}))
@@ -80,21 +82,11 @@ def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
 
 def _scan(client: CommandClient, endpoint: str, request: UsageRequest) -> UsageReport:
     """Return the report from the Usage service, falling back to range requests. Raises EtcdError."""
-    is_terminal = sys.stderr.isatty()
-
-    def show_progress(keys: int) -> None:
-        if is_terminal:
-            sys.stderr.write(f"\r{keys:,} keys scanned")
-            sys.stderr.flush()
-
-    try:
-        return _receive_report(client, endpoint, request, show_progress)
-    except Unimplemented:
-        return report_from_ranges(client, endpoint, request, show_progress)
-    finally:
-        if is_terminal:
-            sys.stderr.write("\r\x1b[K")
-            sys.stderr.flush()
+    with ScanProgress("keys scanned") as progress:
+        try:
+            return _receive_report(client, endpoint, request, progress.advance_to)
+        except Unimplemented:
+            return report_from_ranges(client, endpoint, request, progress.advance_to)
 
 
 def _receive_report(
@@ -116,12 +108,6 @@ def connection_flags(options: Options) -> Iterator[str]:
     """Yield the connection flags of this command line, for use in a suggested command."""
     for name in CONNECTION_FLAGS:
         if name in options.given:
-            match options.values[name]:
-                case tuple(texts):
-                    yield f"--{name}={','.join(map(hide_in_setting, texts))}"
-                case bool(is_set):
-                    yield f"--{name}={str(is_set).lower()}"
-                case Seconds() as seconds:
-                    yield f"--{name}={duration_text(seconds)}"
-                case value:
-                    yield f"--{name}={str(value).partition(':')[0] if name == 'user' else value}"
+            value = options.values[name]
+            text = value_text(tuple(map(hide_in_setting, value)) if isinstance(value, tuple) else value)
+            yield f"--{name}={text.partition(':')[0] if name == 'user' else text}"

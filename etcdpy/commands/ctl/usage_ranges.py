@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, EtcdError
-from etcdpy.commands.ctl.range_pages import FIRST_KEY, read_pages
+from etcdpy.client.keys import FIRST_KEY
+from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.sums import UsageSums
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import shlex
 import textwrap
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.table import table_text
+from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
@@ -30,7 +31,7 @@ def report_text(
 ) -> str:
     """Format a usage report. Suggested commands start with `program`: the name and connection flags."""
     label = hex_label if is_hex else key_label
-    table = table_text if has_borders else _columns_text
+    table = table_text if has_borders else partial(columns_text, is_numeric=True)
     sizes = ["live", "history", "versions"] if report.has_history else ["live"]
     parts = [
         _lines(_database_lines(report.database, endpoint)),
@@ -120,13 +121,6 @@ def _advice_lines(report: UsageReport, program: Sequence[str]) -> Iterator[str]:
         yield _wrap(f"{number}. ", step.text + frees)
         if step.arguments:
             yield f"     {printable(shlex.join([*program, *step.arguments]))}"
-
-
-def _columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Format a borderless table. All columns are numeric except the last, which holds names."""
-    rows = [[heading.upper() for heading in headings], *rows]
-    widths = [max(10, *map(len, column)) for column in list(zip(*rows, strict=True))[:-1]]
-    return _lines(f"{' '.join(map(str.rjust, row, widths))}  {row[-1]}" for row in rows)
 
 
 def _wrap(start: str, text: str) -> str:

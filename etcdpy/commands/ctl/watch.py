@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.errors import TEXT_COMPACTED, EtcdError
+from etcdpy.client.keys import prefix_end
 from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_ERROR,
@@ -22,7 +23,6 @@ from etcdpy.commands.commandline.go_text import quote, split_words
 from etcdpy.commands.commandline.parser import Options, parse_flags
 from etcdpy.commands.ctl import flags, responses
 from etcdpy.commands.ctl.client import WATCH_VARIABLES, go_error_text, open_client
-from etcdpy.commands.ctl.key_ranges import prefix_end
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.commands.ctl.streams import ResumingWatch

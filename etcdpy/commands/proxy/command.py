@@ -19,9 +19,7 @@ def run(command: Command, arguments: Sequence[str]) -> int:
     """Run a subcommand of `etcdpy` with the arguments after its name and return the exit code."""
     root = Command(PROGRAM, "etcd server", commands=(command,))
     try:
-        invocation = parse(root, (command.name, *arguments))
-        assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
-        invocation.command.run(invocation.arguments, invocation.options)
+        parse(root, (command.name, *arguments)).run()
     except HelpRequested as request:
         sys.stdout.write(help_text(root, request.command))
     except UsageError as error:

@@ -14,7 +14,7 @@ import sys
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.parser import Command, Flag, Seconds
+from etcdpy.commands.commandline.parser import Command, Flag, Seconds, define_command
 from etcdpy.commands.proxy import command, endpoints
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.config import process
@@ -143,13 +143,11 @@ async def _resolve(host: str, purpose: str) -> list[str]:
     return [str(one[4][0]) for one in found]
 
 
-START: Final = Command(
-    "start",
+START: Final = define_command(
+    f"{command.PROGRAM} gateway start",
     "start the gateway",
-    usage=f"{command.PROGRAM} gateway start [flags]",
-    parents=(command.PROGRAM, "gateway"),
-    run=start,
-    flags=(
+    start,
+    (
         Flag("listen-addr", "127.0.0.1:23790", "address to listen on for clients"),
         *endpoints.FLAGS,
         Flag("retry-delay", Seconds(60), "time until a failed endpoint is tried again"),

@@ -11,9 +11,9 @@ from etcdpy.api.rpc.port.listeners import port_limits
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
 from etcdpy.client.transport.routes import TunneledTls, WatchedTls
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.parser import Command, Flag, Seconds
+from etcdpy.commands.commandline.parser import Command, Flag, Seconds, define_command
 from etcdpy.commands.proxy import command, endpoints
-from etcdpy.commands.proxy.grpc.members import Registration
+from etcdpy.commands.proxy.grpc.members import ProxyRegistration
 from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.server import Proxy, ProxySettings
 from etcdpy.config import process, validation
@@ -203,7 +203,7 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
     namespace = options.text("namespace").encode("utf-8", "surrogateescape")
     prefix = options.text("resolver-prefix").encode("utf-8", "surrogateescape")
     advertised = options.text("advertise-client-url")
-    registration = Registration(
+    registration = ProxyRegistration(
         advertised, namespace + prefix if prefix else b"", options.number("resolver-ttl")
     )
     return ProxySettings(
@@ -227,14 +227,7 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
     )
 
 
-START: Final = Command(
-    "start",
-    "start the grpc proxy",
-    usage=f"{command.PROGRAM} grpc-proxy start [flags]",
-    parents=(command.PROGRAM, "grpc-proxy"),
-    run=start,
-    flags=FLAGS,
-)
+START: Final = define_command(f"{command.PROGRAM} grpc-proxy start", "start the grpc proxy", start, FLAGS)
 GRPC_PROXY: Final = Command(
     "grpc-proxy", "serve the gRPC API in front of a cluster", parents=(command.PROGRAM,), commands=(START,)
 )

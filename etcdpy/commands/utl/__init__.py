@@ -1,4 +1,17 @@
-"""The `etcdpyutl` command, which is compatible with `etcdutl` and works on the files of stopped members."""
+"""The `etcdpyutl` command, which is compatible with `etcdutl` and works on the files of stopped members.
+
+main, commands      the entry point; the command tree with all flags, which is the place to start
+snapshot            `snapshot status` and `snapshot restore`; `live_keys` counts keys for the status
+import_export       `import` and `export`, which convert a member from etcd to etcdpy and back
+backup/             `backup list`, `verify`, `restore` and `export`
+defrag, hashkv, migrate, link   the commands of the same names
+backup_file         opens a snapshot or a database copy, with `unpacking` and `file_kind`
+database            reads bbolt files and converts them to LMDB
+stopped_member      reads a member's Raft log and snapshots
+data_directory      creates a data directory atomically
+lock                keeps a member from starting while its files are in use
+output              results and log lines
+"""
 
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
 

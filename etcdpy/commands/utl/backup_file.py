@@ -27,8 +27,6 @@ from etcdpy.storage.backend.read_only import MissingTable, open_read_only
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["open_backup"]
-
 
 @contextmanager
 def open_backup(

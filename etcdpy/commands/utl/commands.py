@@ -9,7 +9,7 @@ import sys
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
-from etcdpy.commands.commandline.parser import Command, Flag, Options, Seconds, UsageError
+from etcdpy.commands.commandline.parser import Command, Flag, Options, Seconds, UsageError, define_command
 from etcdpy.commands.commandline.version import API_VERSION, version_text
 from etcdpy.commands.utl.defrag import defrag
 from etcdpy.commands.utl.hashkv import hashkv
@@ -21,7 +21,6 @@ from etcdpy.commands.utl.snapshot import restore, status
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-__all__ = ["ROOT"]
 
 NAME: Final = "etcdpyutl"
 
@@ -103,20 +102,14 @@ SNAPSHOT = Command(
     "Manages etcd node snapshots",
     parents=(NAME,),
     commands=(
-        Command(
-            "restore",
+        define_command(
+            f"{NAME} snapshot restore <filename> --data-dir {{output dir}} [options]",
             "Restores an etcd member snapshot to an etcd directory",
-            usage=f"{NAME} snapshot restore <filename> --data-dir {{output dir}} [options] [flags]",
-            flags=RESTORE_FLAGS,
-            run=restore,
-            parents=(NAME, "snapshot"),
+            restore,
+            RESTORE_FLAGS,
         ),
-        Command(
-            "status",
-            "Gets backend snapshot status of a given file",
-            usage=f"{NAME} snapshot status <filename> [flags]",
-            run=status,
-            parents=(NAME, "snapshot"),
+        define_command(
+            f"{NAME} snapshot status <filename>", "Gets backend snapshot status of a given file", status
         ),
     ),
 )
@@ -141,11 +134,10 @@ def _backup_command(
 
         run_command(name, words, options)
 
-    usage = f"{NAME} backup {name} {arguments} [flags]"
     retry = Flag(
         "retry-timeout", Seconds(retry_s), "How long to retry each request while the store is unavailable"
     )
-    return Command(name, short, usage=usage, flags=(*flags, retry), run=run, parents=(NAME, "backup"))
+    return define_command(f"{NAME} backup {name} {arguments}", short, run, (*flags, retry))
 
 
 BACKUP = Command(
@@ -198,11 +190,11 @@ ROOT = Command(
             run=completion,
             parents=(NAME,),
         ),
-        Command(
-            "defrag",
+        define_command(
+            f"{NAME} defrag",
             "Defragments the storage of the etcd",
-            usage=f"{NAME} defrag [flags]",
-            flags=(
+            defrag,
+            (
                 Flag(
                     "data-dir",
                     "",
@@ -210,56 +202,46 @@ ROOT = Command(
                     required=True,
                 ),
             ),
-            run=defrag,
-            parents=(NAME,),
         ),
-        Command(
-            "export",
+        define_command(
+            f"{NAME} export --from {{etcdpy data dir}} --data-dir {{output dir}}",
             "Converts the data directory of a stopped etcdpy member to etcd's format",
-            usage=f"{NAME} export --from {{etcdpy data dir}} --data-dir {{output dir}} [flags]",
-            flags=(
+            export_member,
+            (
                 Flag("from", "", "Path to the data directory of the stopped etcdpy member", required=True),
                 FROM_WAL_DIR,
                 DATA_DIR,
                 WAL_DIR,
                 Flag("target-version", API_VERSION, "Version of etcd that will use the output directory"),
             ),
-            run=export_member,
-            parents=(NAME,),
         ),
-        Command(
-            "hashkv",
+        define_command(
+            f"{NAME} hashkv <filename>",
             "Prints the KV history hash of a given file",
-            usage=f"{NAME} hashkv <filename> [flags]",
-            flags=(Flag("rev", 0, "maximum revision to hash (default: latest revision)"),),
-            run=hashkv_with_usage,
-            parents=(NAME,),
+            hashkv_with_usage,
+            (Flag("rev", 0, "maximum revision to hash (default: latest revision)"),),
         ),
-        Command(
-            "import",
+        define_command(
+            f"{NAME} import --from {{etcd data dir}} --data-dir {{output dir}}",
             "Converts the data directory of a stopped etcd member to etcdpy's format",
-            usage=f"{NAME} import --from {{etcd data dir}} --data-dir {{output dir}} [flags]",
-            flags=(
+            import_member,
+            (
                 Flag("from", "", "Path to the data directory of the stopped etcd member", required=True),
                 FROM_WAL_DIR,
                 DATA_DIR,
                 WAL_DIR,
             ),
-            run=import_member,
-            parents=(NAME,),
         ),
-        Command(
-            "link",
+        define_command(
+            f"{NAME} link <directory>",
             "Creates symlinks named etcd, etcdctl and etcdutl to etcdpy's programs",
-            usage=f"{NAME} link <directory> [flags]",
-            run=link,
-            parents=(NAME,),
+            link,
         ),
-        Command(
-            "migrate",
+        define_command(
+            f"{NAME} migrate",
             "Migrates schema of etcd data dir files to make them compatible with different etcd version",
-            usage=f"{NAME} migrate [flags]",
-            flags=(
+            migrate,
+            (
                 Flag("data-dir", "", "Path to the etcd data dir", required=True),
                 Flag(
                     "target-version",
@@ -274,15 +256,7 @@ ROOT = Command(
                     "Ignore migration failure and forcefully override storage version. Not recommended.",
                 ),
             ),
-            run=migrate,
-            parents=(NAME,),
         ),
-        Command(
-            "version",
-            f"Prints the version of {NAME}",
-            usage=f"{NAME} version [flags]",
-            run=version,
-            parents=(NAME,),
-        ),
+        define_command(f"{NAME} version", f"Prints the version of {NAME}", version),
     ),
 )

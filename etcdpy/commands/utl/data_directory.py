@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import HardState, Snapshot
     from etcdpy.server.member import Identity
 
-__all__ = ["create_log", "finish_log", "create_data_directory", "resolve_layout"]
 
 MEMBER_DIRECTORY: Final = "member"
 

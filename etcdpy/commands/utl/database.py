@@ -33,19 +33,6 @@ if TYPE_CHECKING:
 
     from etcdpy.state.cluster.v2_format import ClusterState
 
-__all__ = [
-    "Contents",
-    "Position",
-    "require_exists",
-    "is_lmdb",
-    "open_bbolt",
-    "map_bbolt",
-    "read_contents",
-    "open_lmdb",
-    "rewrite_bbolt",
-    "read_bucket",
-    "write_database",
-]
 
 BATCH_OPERATIONS_MAX = 1 << 30  # never flush automatically; `write_database` does it
 REVISION_MAX = (1 << 63) - 1

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
 
-__all__ = ["defrag"]
-
 
 def defrag(arguments: Sequence[str], options: Options) -> None:
     """Rewrite the database of a data directory and log how its size has changed."""

@@ -7,8 +7,6 @@ from typing import Final
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.storage import bolt
 
-__all__ = ["HEAD_BYTES", "damaged", "explain_unreadable", "foreign", "has_lmdb_magic", "truncated"]
-
 HEAD_BYTES: Final = 512
 MAGIC_OFFSET: Final = 16
 LMDB_MAGIC: Final = (0xBEEFC0DE).to_bytes(4, "little")

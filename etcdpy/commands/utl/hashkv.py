@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
 
-__all__ = ["hash_contents", "hashkv"]
 
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE_REVISION = "mvcc: required revision is a future revision"

@@ -29,7 +29,7 @@ from etcdpy.commands.utl.database import (
 )
 from etcdpy.commands.utl.lock import lock_data_directory
 from etcdpy.commands.utl.output import log_info
-from etcdpy.commands.utl.stopped_member import StoppedMember, read_member, replay_membership
+from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
 from etcdpy.foundation.fsync import sync_file
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import ConfState, Snapshot
@@ -55,8 +55,6 @@ if TYPE_CHECKING:
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.v2_format import ClusterState
     from etcdpy.storage.backend import Reader
-
-__all__ = ["export_member", "import_member"]
 
 
 def import_member(arguments: Sequence[str], options: Options) -> None:
@@ -190,27 +188,12 @@ def _membership(
     """
     stored = dict(read_bucket(reader, Bucket.CLUSTER)).get(CLUSTER_VERSION_KEY)
     if stored is not None and Version.parse(stored.decode()) >= FIRST_WITH_STORAGE_VERSION:
-        return Membership(_ReadOnlyBuckets(reader)).state(), ()
+        memory = MemoryBuckets()
+        for bucket in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER):
+            for key, value in read_bucket(reader, bucket):
+                memory.put(bucket, key, value)
+        return Membership(memory).state(), ()
     return replay_membership(member, index)
-
-
-class _ReadOnlyBuckets:
-    """Adapts a bbolt file to the subset of the backend interface that `Membership` uses."""
-
-    def __init__(self, reader: bolt.BoltFile) -> None:
-        self._reader = reader
-
-    def get(self, bucket: Bucket, key: bytes) -> bytes | None:
-        return dict(self.items(bucket)).get(key)
-
-    def items(self, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:
-        return read_bucket(self._reader, bucket)
-
-    def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
-        raise AssertionError("the source database is read-only")
-
-    def delete(self, bucket: Bucket, key: bytes) -> None:
-        raise AssertionError("the source database is read-only")
 
 
 # Helpers for `export`.

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
 
-__all__ = ["link"]
 
 PROGRAMS: Final = {"etcd": "etcdpy", "etcdctl": "etcdpyctl", "etcdutl": "etcdpyutl"}
 

@@ -11,8 +11,6 @@ from typing import Final
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.storage.backend.row_sorter import RowSorter
 
-__all__ = ["LiveKeys"]
-
 # Maximum number of keys held in memory (about 25 MB). Beyond this, keys spill to a temporary file.
 KEYS_MAX: Final = 250_000
 # Keys are stored as fixed-size digests. With a billion keys, the probability of a collision is 1e-11.

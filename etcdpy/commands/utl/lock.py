@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
     from etcdpy.server.startup.bootstrap import Layout
 
-__all__ = ["lock_data_directory", "lock_database"]
 
 LOCK_FILE_NAME: Final = "lock"
 RETRY_S: Final = 0.05

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
-from etcdpy.commands.commandline.help import usage_text
+from etcdpy.commands.commandline.help import report_usage_error, usage_text
 from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
@@ -30,7 +30,6 @@ from etcdpy.storage.backend import BackendError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-__all__ = ["ROOT", "main"]
 
 # Errors caused by damaged files or disk failures. Unexpected exceptions are bugs and print a traceback.
 FILE_ERRORS: Final = (
@@ -50,14 +49,12 @@ FILE_ERRORS: Final = (
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
     try:
-        invocation = parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True)
-        assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
-        invocation.command.run(invocation.arguments, invocation.options)
+        parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True).run()
     except HelpRequested as request:
         sys.stdout.write(usage_text(ROOT, request.command))
         return 0
     except UsageError as error:
-        return _report_usage_error(error)
+        return report_usage_error(ROOT, error, f"Error: {error}\n")  # etcdutl repeats the error
     except CommandError as error:
         return _report_error(str(error), error.code)
     except KeyboardInterrupt:
@@ -74,16 +71,6 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _report_error(text: str, code: int) -> int:
     sys.stderr.write(printable(f"Error: {text}\n", keep="\n\t"))
     return code
-
-
-def _report_usage_error(error: UsageError) -> int:
-    """Print the error, the usage and the error again, as etcdutl does; return the exit code."""
-    if str(error).startswith("Unknown help topic"):
-        sys.stderr.write(f"{error}\n{usage_text(ROOT, ROOT)}")
-        return 0
-    usage = f"{error.hint}\n" if error.command is None else usage_text(ROOT, error.command) + "\n"
-    sys.stderr.write(f"Error: {error}\n{usage}Error: {error}\n")
-    return EXIT_ERROR
 
 
 if __name__ == "__main__":

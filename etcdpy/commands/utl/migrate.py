@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from etcdpy.proto.raft_pb2 import Entry as WireEntry
     from etcdpy.server.startup.bootstrap import Layout
 
-__all__ = ["migrate"]
 
 OLDEST = Version(3, 5)
 NEWEST = Version.parse(ETCD_VERSION).without_patch

@@ -18,8 +18,6 @@ from etcdpy.commands.commandline.table import table_text
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-__all__ = ["ResultValue", "check_format", "log_info", "log_warning", "os_error_text", "print_result"]
-
 
 @dataclass(frozen=True, slots=True)
 class ResultValue:

@@ -8,18 +8,13 @@ member. The Raft snapshot and the database are at the index of the last of these
 from __future__ import annotations
 
 from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
-from etcdpy.commands.utl.database import (
-    Position,
-    require_exists,
-    write_database,
-)
+from etcdpy.commands.utl.database import Position, require_exists, write_database
 from etcdpy.commands.utl.file_kind import damaged
 from etcdpy.commands.utl.live_keys import LiveKeys
 from etcdpy.commands.utl.lock import lock_database
@@ -43,13 +38,10 @@ if TYPE_CHECKING:
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.bootstrap import Cluster
 
-__all__ = ["read_member_flags", "restore", "status", "write_member"]
-
 
 def status(arguments: Sequence[str], options: Options) -> None:
     """Verify a snapshot or the database of a stopped member, and print its hash, revision and size."""
-    if len(arguments) != 1:
-        raise CommandError("snapshot status requires exactly one argument", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 1, "snapshot status requires exactly one argument")
     path = Path(arguments[0])
     require_exists(path)
     check_format(options.text("write-out"))
@@ -76,56 +68,38 @@ def _read_status(path: Path) -> bolt.Status:
         raise CommandError(f"snapshot file integrity check failed. 1 errors found.\n{error}") from error
 
 
-@dataclass(frozen=True, slots=True)
-class RestoreOptions:
-    """Validated options of `snapshot restore`."""
-
-    file: Path
-    layout: Layout
-    cluster: Cluster
-    skip_digest_check: bool
-    bump: int
-    map_bytes: int
-
-
 def restore(arguments: Sequence[str], options: Options) -> None:
     """Create the data directory of a new member from a snapshot or a copy of a member's database."""
-    if len(arguments) != 1:
-        raise CommandError("snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
-    settings = _read_options(Path(arguments[0]), options)
-    layout = settings.layout
+    check_argument_count(arguments, 1, "snapshot restore requires exactly one argument")
+    file, bump = Path(arguments[0]), options.number("bump-revision")
+    if options.is_set("mark-compacted") != (bump > 0):
+        raise CommandError("--mark-compacted required if --revision-bump > 0", EXIT_BAD_ARGUMENTS)
+    cluster, layout = read_member_flags(options)
+    needs_digest = not options.is_set("skip-hash-check")
     paths = {
-        "path": settings.file,
+        "path": file,
         "wal_dir": layout.wal_dir,
         "data_dir": layout.data_dir,
         "snap_dir": layout.snap_dir,
-        "initial_memory_map_size": settings.map_bytes,
+        "initial_memory_map_size": options.number("initial-memory-map-size"),
     }
     with create_data_directory(layout) as staging:
         log_info("restoring snapshot", **paths)
         try:
-            _restore(settings, staging)
+            with open_backup(file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
+                write_member(contents, staging, cluster, bump)
         except (bolt.CorruptFile, CorruptStore) as error:
-            raise damaged(str(settings.file), str(error)) from error
-        for member in settings.cluster.members:
+            raise damaged(str(file), str(error)) from error
+        for member in cluster.members:
             log_info(
                 "added member",
-                cluster_id=f"{settings.cluster.id:x}",
+                cluster_id=f"{cluster.id:x}",
                 local_member_id="0",
                 added_peer_id=f"{member.id:x}",
                 added_peer_peer_urls=list(member.peer_urls),
                 added_peer_is_learner=member.is_learner,
             )
     log_info("restored snapshot", **paths)
-
-
-def _read_options(file: Path, options: Options) -> RestoreOptions:
-    bump = options.number("bump-revision")
-    if options.is_set("mark-compacted") != (bump > 0):
-        raise CommandError("--mark-compacted required if --revision-bump > 0", EXIT_BAD_ARGUMENTS)
-    cluster, layout = read_member_flags(options)
-    map_bytes = options.number("initial-memory-map-size")
-    return RestoreOptions(file, layout, cluster, options.is_set("skip-hash-check"), bump, map_bytes)
 
 
 def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
@@ -143,12 +117,6 @@ def _resolve(url: str) -> str:
     from etcdpy.api.peer.initial_cluster import resolve_url
 
     return resolve_url(url)
-
-
-def _restore(settings: RestoreOptions, staging: Layout) -> None:
-    needs_digest = not settings.skip_digest_check
-    with open_backup(settings.file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
-        write_member(contents, staging, settings.cluster, settings.bump)
 
 
 def write_member(

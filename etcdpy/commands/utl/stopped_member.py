@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.v2_format import ClusterState
 
-__all__ = ["StoppedMember", "read_member", "replay_membership"]
-
 
 @dataclass(slots=True)
 class StoppedMember:
@@ -139,7 +137,7 @@ def replay_membership(
 
     Like an etcd 3.5 member, start with the raft snapshot and apply the entries after it.
     """
-    memory = _MemoryBuckets()
+    memory = MemoryBuckets()
     membership = Membership(memory)
     if member.snapshot is not None:
         membership.replace(load_store(member.snapshot.data))
@@ -171,7 +169,7 @@ def _apply_entry(membership: Membership, v2: V2Extension, entry: WireEntry) -> N
             v2.apply(request)
 
 
-class _MemoryBuckets:
+class MemoryBuckets:
     """In-memory buckets that implement the backend's interface."""
 
     def __init__(self) -> None:

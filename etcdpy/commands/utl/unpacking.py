@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
     Opener = Callable[[], IO[bytes] | None]
 
-__all__ = ["is_packed", "open_unpacked"]
 
 BLOCK_BYTES: Final = 1 << 20
 LAYERS_MAX: Final = 6  # limits nesting, because an archive can contain itself

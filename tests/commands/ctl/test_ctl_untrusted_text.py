@@ -45,7 +45,7 @@ def test_names_are_escaped_and_keys_are_not(candidate, tmp_path, ctl):
 def test_members_and_statuses_are_escaped(form, capfd):
     printer = Printer(form)
     members = pb.MemberListResponse(members=[pb.Member(ID=1, name=ODD, peerURLs=[ODD], clientURLs=[ODD])])
-    status = responses.EndpointStatus(ODD, pb.StatusResponse(version=ODD, storageVersion=ODD, errors=[ODD]))
+    status = (ODD, pb.StatusResponse(version=ODD, storageVersion=ODD, errors=[ODD]))
     for output in (responses.member_list(members, printer), responses.endpoint_status([status])):
         printer.show(output)
         assert is_escaped(capfd.readouterr().out)

@@ -7,10 +7,11 @@ import signal
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import prefix
+from etcdpy.commands.ctl import streams
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
 from etcdpy.commands.ctl.main import main
-from etcdpy.commands.ctl.rollback import plan_watch, writer
+from etcdpy.commands.ctl.rollback import writer
 from etcdpy.proto import rpc_pb2 as pb
 
 # A single etcd waits for an election timeout before it serves.
@@ -33,7 +34,7 @@ class Scene:
         self.on_write, self.handlers, self.errors = [], {}, ""
         monkeypatch.setattr(signal, "signal", self.handlers.__setitem__)
         monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
-        for module in (writer, plan_watch):
+        for module in (writer, streams):
             monkeypatch.setattr(module, "RETRY_SECONDS", 0.01)
         call = CommandClient.try_call
 

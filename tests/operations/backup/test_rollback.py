@@ -25,6 +25,7 @@ from etcdpy.commands.ctl.rollback import command, plan_watch, writer
 from etcdpy.commands.ctl.rollback.history import History, Selection
 from etcdpy.commands.ctl.rollback.limits import Limits
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
+from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
@@ -305,9 +306,9 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
 
 def test_a_broken_watch_continues(scene, monkeypatch):
     then, change, expected = every_kind_of_change(scene)
-    opened, stream_class = [], plan_watch.BidirectionalStream
+    opened, stream_class = [], streams.BidirectionalStream
     monkeypatch.setattr(
-        plan_watch, "BidirectionalStream", lambda *both: opened.append(stream_class(*both)) or opened[-1]
+        streams, "BidirectionalStream", lambda *both: opened.append(stream_class(*both)) or opened[-1]
     )
 
     def break_watch(send):
@@ -323,12 +324,12 @@ def test_a_broken_watch_continues(scene, monkeypatch):
 
 def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, monkeypatch):
     is_opening, is_ending, streams_opened = threading.Event(), threading.Event(), []
-    end_watch = plan_watch.PlanWatch.__exit__
+    end_watch, stream_class = plan_watch.PlanWatch.__exit__, streams.BidirectionalStream
 
     def open_late(*both):
         is_opening.set()
         is_ending.wait()
-        streams_opened.append(streams.BidirectionalStream(*both))
+        streams_opened.append(stream_class(*both))
         return streams_opened[-1]
 
     def end_early(watch, *exception):
@@ -336,7 +337,7 @@ def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, mon
         is_ending.set()
         end_watch(watch, *exception)
 
-    monkeypatch.setattr(plan_watch, "BidirectionalStream", open_late)
+    monkeypatch.setattr(streams, "BidirectionalStream", open_late)
     monkeypatch.setattr(plan_watch.PlanWatch, "__exit__", end_early)
     assert scene.json(scene.put(a="old"), "--yes")["transactions"] == 0
     assert "rollback-watch" not in [thread.name for thread in threading.enumerate()]
@@ -515,7 +516,7 @@ def test_the_leader_is_killed_during_a_rollback(request, kind, tmp_path, capfd, 
         with Client(followers[0].endpoint, timeout=30) as client:
             endpoints = ",".join(member.endpoint for member in (leader, *followers))
             scene = Scene(endpoints, client, "/app/", capfd, monkeypatch)
-            monkeypatch.setattr(writer, "RETRY_SECONDS", streams.RETRY_SECONDS)
+            monkeypatch.setattr(writer, "RETRY_SECONDS", RETRY_SECONDS)
             then = scene.put(TWELVE)
             scene.clear()
             scene.on_write = [lambda send: send(), lambda send: (cluster.kill(leader), send())[1]]

@@ -3,7 +3,13 @@
 Two revisions matter. The *target* is the revision to restore. The *baseline* is the cluster's revision when
 the command first ran; keys modified after the baseline are skipped.
 
-`history` and `archive` read keys, `plan` stores the differences between target and baseline, `limits` splits
-the differences into transactions, `writer` sends the transactions, and `plan_watch` tracks all changes after
-the baseline.
+    command         the steps: compare, preview, confirm, write and report; read it first
+    request         validates the command line
+    history         reads keys from the cluster at a revision
+    archive         reads the target from a backup; `evidence` checks that the backup is this cluster's
+    plan            stores the differences between target and baseline
+    plan_watch      tracks all changes after the baseline
+    limits          probes the server's limits, and splits the differences into transactions
+    writer          sends the transactions
+    report          prints the preview and the result
 """

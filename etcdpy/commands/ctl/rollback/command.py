@@ -10,21 +10,16 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
-    EXIT_BAD_FEATURE,
-    EXIT_INTERRUPTED,
-    CommandError,
-)
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_client
 from etcdpy.commands.ctl.rollback.history import History, side_by_side
 from etcdpy.commands.ctl.rollback.limits import Limits, find_forbidden_key, find_limits
-from etcdpy.commands.ctl.rollback.plan import Plan, State
+from etcdpy.commands.ctl.rollback.plan import KeyState, Plan
 from etcdpy.commands.ctl.rollback.plan_watch import PlanWatch
-from etcdpy.commands.ctl.rollback.report import Report
+from etcdpy.commands.ctl.rollback.report import RollbackReport
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command, parse_selection
-from etcdpy.commands.ctl.rollback.writer import Writer
+from etcdpy.commands.ctl.rollback.writer import PlanWriter
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.state.usage.labels import key_label
 
@@ -34,7 +29,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.proto.kv_pb2 import KeyValue
 
-FORMATS: Final = ("simple", "json")
 UNCHANGED: Final = "Nothing was changed"
 
 
@@ -52,8 +46,7 @@ def rollback(arguments: Sequence[str], options: Options) -> None:
 
 def _open_client(options: Options) -> CommandClient:
     client = open_client(options, authenticate=False)
-    if client.printer.format not in FORMATS:
-        raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    client.printer.require_format("simple", "json")
     if client.options.number("max-request-bytes") <= 0:  # must fit any value that the server accepted
         client.close()
         settings = replace(client.settings, max_request_bytes=RESPONSE_BYTES_MAX)
@@ -69,7 +62,7 @@ def _run(history: History, plan: Plan, options: Options) -> None:
             for key, then, now in side_by_side(old_pairs, history.pairs(baseline)):
                 plan.add(key, then, now)
     command = continuing_command(options, history.selection, target, baseline)
-    report = Report(history.client.printer, plan, target, baseline, command)
+    report = RollbackReport(history.client.printer, plan, target, baseline, command)
     with PlanWatch(history, plan, baseline) as watch:
         watch.catch_up()
         limits, transactions = _preview(history, watch, report, options)
@@ -82,7 +75,7 @@ def _run(history: History, plan: Plan, options: Options) -> None:
         if not options.is_set("yes"):
             _ask()
         report.say(f"If this is interrupted, continue with:\n  {command}\n")
-        _write(Writer(history.client, plan, watch, limits), watch, report, transactions)
+        _write(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)
 
 
 @contextmanager
@@ -121,12 +114,14 @@ def _check_past(history: History, flag: str, revision: int) -> None:
         raise CommandError(f"--{flag}={revision} is a future revision; the cluster is at {current}")
 
 
-def _preview(history: History, watch: PlanWatch, report: Report, options: Options) -> tuple[Limits, int]:
+def _preview(
+    history: History, watch: PlanWatch, report: RollbackReport, options: Options
+) -> tuple[Limits, int]:
     """Print the plan. Return the transaction limits and the number of transactions needed."""
     plan, limits, forbidden = report.plan, Limits(1, 0), None
     with watch.lock:
         watch.check()
-        if plan.count(State.PENDING):
+        if plan.count(KeyState.PENDING):
             limits = find_limits(history, plan)
             forbidden = find_forbidden_key(history, plan, limits)
         if forbidden is not None:
@@ -156,7 +151,7 @@ def _ask() -> None:
         raise CommandError(f"the answer was not yes. {UNCHANGED}")
 
 
-def _write(writer: Writer, watch: PlanWatch, report: Report, transactions: int) -> None:
+def _write(writer: PlanWriter, watch: PlanWatch, report: RollbackReport, transactions: int) -> None:
     """Apply the plan and print the result. Raises CommandError, which usually includes the resume command."""
     failure: CommandError | None = None
     rest = f"The rollback is incomplete. Continue with:\n  {report.command}"
@@ -174,7 +169,7 @@ def _write(writer: Writer, watch: PlanWatch, report: Report, transactions: int) 
     except (EtcdError, sqlite3.Error) as error:
         failure = CommandError(f"{_error_text(error)}. {rest}")
     with watch.lock:
-        if failure is None and report.plan.count(State.TOO_LARGE):
+        if failure is None and report.plan.count(KeyState.TOO_LARGE):
             failure = CommandError(
                 f"some keys are too large; raise --max-request-bytes of the members. {rest}"
             )
@@ -183,9 +178,9 @@ def _write(writer: Writer, watch: PlanWatch, report: Report, transactions: int) 
         raise failure
 
 
-def _count_pending(watch: PlanWatch, report: Report) -> int:
+def _count_pending(watch: PlanWatch, report: RollbackReport) -> int:
     with watch.lock:
-        return report.plan.count(State.PENDING)
+        return report.plan.count(KeyState.PENDING)
 
 
 @contextmanager

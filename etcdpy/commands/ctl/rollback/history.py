@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.ctl.key_ranges import prefix_end
-from etcdpy.commands.ctl.range_pages import FIRST_KEY, read_pages
+from etcdpy.client.keys import FIRST_KEY, prefix_end
+from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

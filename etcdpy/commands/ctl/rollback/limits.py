@@ -97,7 +97,7 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
         except PermissionDenied:
             return False
         except EtcdError as error:
-            if not exceeds_limit(error):  # `Writer` reports oversized keys later
+            if not exceeds_limit(error):  # `PlanWriter` reports oversized keys later
                 raise
         return True
 

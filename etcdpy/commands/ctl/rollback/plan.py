@@ -27,7 +27,7 @@ _SCHEMA: Final = """
 """
 
 
-class Action(IntEnum):
+class WriteKind(IntEnum):
     """The kind of write that restores a key."""
 
     CREATE = 0
@@ -36,7 +36,7 @@ class Action(IntEnum):
     NONE = 3
 
 
-class State(IntEnum):
+class KeyState(IntEnum):
     """The status of a key in the rollback."""
 
     PENDING = 0
@@ -53,7 +53,7 @@ class Change(NamedTuple):
 
     id: int
     key: bytes
-    action: Action
+    action: WriteKind
     mod_revision: int
     size: int
     value: bytes
@@ -72,15 +72,15 @@ class Plan:
 
     def add(self, key: bytes, then: KeyValue | None, now: KeyValue | None) -> None:
         """Add a key if its target state (`then`) and baseline state (`now`) differ. Add keys in order."""
-        state = State.PENDING
+        state = KeyState.PENDING
         if (then is not None and then.lease) or (now is not None and now.lease):
-            action, state, then = Action.NONE, State.LEASED, None
+            action, state, then = WriteKind.NONE, KeyState.LEASED, None
         elif then is None:
-            action = Action.DELETE
+            action = WriteKind.DELETE
         elif now is None:
-            action = Action.CREATE
+            action = WriteKind.CREATE
         elif then.value != now.value:
-            action = Action.CHANGE
+            action = WriteKind.CHANGE
         else:
             return
         value = b"" if then is None else then.value
@@ -93,17 +93,17 @@ class Plan:
         """Record a write made after the baseline. Return whether it restored one of the plan's keys."""
         query = "SELECT id, action, value FROM changes JOIN old_values USING (id) WHERE key = ?"
         row = self._database.execute(query, (event.kv.key,)).fetchone()
-        if row is None or row[1] == Action.NONE:
+        if row is None or row[1] == WriteKind.NONE:
             return False
         number, action, value = row
         if event.type == Event.DELETE:
-            is_restored = bool(action == Action.DELETE)
+            is_restored = bool(action == WriteKind.DELETE)
         else:
-            is_restored = action != Action.DELETE and not event.kv.lease and event.kv.value == value
-        self.set_state(number, State.RESTORED if is_restored else State.MODIFIED)
+            is_restored = action != WriteKind.DELETE and not event.kv.lease and event.kv.value == value
+        self.set_state(number, KeyState.RESTORED if is_restored else KeyState.MODIFIED)
         return is_restored
 
-    def set_state(self, number: int, state: State) -> None:
+    def set_state(self, number: int, state: KeyState) -> None:
         """Set the state of the change with this id."""
         self._database.execute("UPDATE changes SET state = ? WHERE id = ?", (int(state), number))
 
@@ -111,26 +111,26 @@ class Plan:
         """Yield the pending changes, starting at `first_id`."""
         query = """SELECT id, key, action, mod_revision, size, value FROM changes JOIN old_values USING (id)
             WHERE id >= ? AND state = ? ORDER BY id"""
-        for number, key, action, *rest in self._database.execute(query, (first_id, int(State.PENDING))):
-            yield Change(number, key, Action(action), *rest)
+        for number, key, action, *rest in self._database.execute(query, (first_id, int(KeyState.PENDING))):
+            yield Change(number, key, WriteKind(action), *rest)
 
     def pending_sizes(self) -> Iterator[int]:
         """Yield the encoded size of each pending change."""
         query = "SELECT size FROM changes WHERE state = ? ORDER BY id"
-        return (size for (size,) in self._database.execute(query, (int(State.PENDING),)))
+        return (size for (size,) in self._database.execute(query, (int(KeyState.PENDING),)))
 
     def pending_bounds(self) -> tuple[bytes, bytes]:
         """Return the first and the last pending key. At least one change must be pending."""
         query = "SELECT min(key), max(key) FROM changes WHERE state = ?"
-        first, last = self._database.execute(query, (int(State.PENDING),)).fetchone()
+        first, last = self._database.execute(query, (int(KeyState.PENDING),)).fetchone()
         return first, last
 
-    def keys(self, state: State, action: Action | None = None) -> Iterator[bytes]:
+    def keys(self, state: KeyState, action: WriteKind | None = None) -> Iterator[bytes]:
         """Yield the keys in the given state, in order, optionally filtered by `action`."""
         query = "SELECT key FROM changes WHERE state = ? AND action = coalesce(?, action) ORDER BY id"
         return (key for (key,) in self._database.execute(query, (state, action)))
 
-    def count(self, state: State, action: Action | None = None) -> int:
+    def count(self, state: KeyState, action: WriteKind | None = None) -> int:
         """Return the number of keys in the given state, optionally filtered by `action`."""
         query = "SELECT count(*) FROM changes WHERE state = ? AND action = coalesce(?, action)"
         return int(self._database.execute(query, (state, action)).fetchone()[0])

@@ -11,13 +11,11 @@ import sqlite3
 import threading
 import time
 from collections import Counter
+from contextlib import closing
 from typing import TYPE_CHECKING, Final, Self
 
-from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
-from etcdpy.client.sync_async import run_sync
-from etcdpy.client.transport.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
-from etcdpy.commands.ctl.streams import RETRY_SECONDS, BidirectionalStream
+from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -81,11 +79,14 @@ class PlanWatch:
         self._history = history
         self._client = history.client
         self._plan = plan
-        self._stream: BidirectionalStream | None = None
+        selection = history.selection
+        request = pb.WatchCreateRequest(
+            key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=True
+        )
+        self._watch = ResumingWatch(history.client, request, renews_token=True)
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
-        self._closed = threading.Event()
         self._watcher = threading.Thread(target=self._run, name="rollback-watch", daemon=True)
 
     def __enter__(self) -> Self:
@@ -93,10 +94,7 @@ class PlanWatch:
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        with self.lock:
-            self._closed.set()
-            if self._stream is not None:
-                self._stream.close()
+        self._watch.close()
         self._watcher.join()
 
     def wait_for(self, is_recorded: Callable[[], object]) -> None:
@@ -113,7 +111,7 @@ class PlanWatch:
     def catch_up(self) -> None:
         """Wait until all writes up to the current revision are recorded (best effort). Raises EtcdError.
 
-        etcd's gRPC proxy sends no progress notifications, so writes can be missed. `Writer` corrects for
+        etcd's gRPC proxy sends no progress notifications, so writes can be missed. `PlanWriter` corrects for
         them.
         """
         current, started = self._history.header().revision, time.monotonic()
@@ -124,8 +122,8 @@ class PlanWatch:
                 quiet_s = time.monotonic() - max(started, self._last_event_at)
                 if quiet_s >= (OVERTAKEN_S if has_progress else self._client.command_timeout):
                     return
-                if self._stream is not None and not has_progress:
-                    self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                if not has_progress:
+                    self._watch.request_progress()
                 self.lock.wait_for(lambda: self.revision >= current, PROGRESS_INTERVAL_S)
 
     def check(self) -> None:
@@ -135,47 +133,15 @@ class PlanWatch:
 
     def _run(self) -> None:
         try:
-            self._keep_watching()
+            with closing(self._watch.responses()) as responses:
+                for response in responses:
+                    with self.lock:
+                        self._record(response)
+                        self.lock.notify_all()
         except (EtcdError, sqlite3.Error) as error:
             with self.lock:
                 self._error = error
                 self.lock.notify_all()
-
-    def _keep_watching(self) -> None:
-        caller, refused_tokens = self._client.caller, 0
-        while not self._closed.is_set():
-            token = ""
-            try:
-                token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))
-                self._watch()
-            except EtcdError as error:
-                refused_tokens = refused_tokens + 1 if is_token_refused(error) else 0
-                if 0 < refused_tokens <= AUTHENTICATIONS_MAX:
-                    caller.discard_token(token)
-                    continue
-                if isinstance(error, WatchEnded) or not is_stream_interrupted(error):
-                    raise
-            self._closed.wait(RETRY_SECONDS)
-
-    def _watch(self) -> None:
-        """Open one stream and record its events until it ends. Raises EtcdError."""
-        selection = self._history.selection
-        request = pb.WatchCreateRequest(
-            key=selection.start, range_end=selection.end, start_revision=self.revision + 1, fragment=True
-        )
-        stream = BidirectionalStream(self._client, rpcs.WATCH)
-        try:
-            with self.lock:
-                if self._closed.is_set():
-                    return
-                stream.send(pb.WatchRequest(create_request=request))
-                self._stream = stream
-            for response in stream.responses():
-                with self.lock:
-                    self._record(response)
-                    self.lock.notify_all()
-        finally:
-            stream.close()
 
     def _record(self, response: pb.WatchResponse) -> None:
         if response.compact_revision:
@@ -190,5 +156,5 @@ class PlanWatch:
             # If this response is a fragment, its last revision may be incomplete.
             self.revision = response.events[-1].kv.mod_revision - response.fragment
             self._last_event_at = time.monotonic()
-        elif not response.created:
+        else:
             self._progress_revision = response.header.revision

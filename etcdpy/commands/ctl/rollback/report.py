@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.rollback.plan import Action, State
+from etcdpy.commands.ctl.rollback.plan import KeyState, WriteKind
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
@@ -23,17 +23,17 @@ if TYPE_CHECKING:
 # Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20
 _TEXTS_PER_WRITE: Final = 256
-_WRITES: Final = {Action.CREATE: "create", Action.CHANGE: "change", Action.DELETE: "delete"}
+_WRITES: Final = {WriteKind.CREATE: "create", WriteKind.CHANGE: "change", WriteKind.DELETE: "delete"}
 # For each state of a skipped key: its JSON field name, its label in key lists, and its summary text.
 _SKIPS: Final = {
-    State.LEASED: ("leased", "lease", "Skipped, because the old or current version has a lease"),
-    State.MODIFIED: ("modified", "modified", "Skipped, because of a change after revision {baseline}"),
-    State.TOO_LARGE: ("too_large", "too large", "Not written, because of the request size limit"),
+    KeyState.LEASED: ("leased", "lease", "Skipped, because the old or current version has a lease"),
+    KeyState.MODIFIED: ("modified", "modified", "Skipped, because of a change after revision {baseline}"),
+    KeyState.TOO_LARGE: ("too_large", "too large", "Not written, because of the request size limit"),
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class RollbackReport:
     """Prints the output of one rollback. The caller must not let the plan change while a method runs.
 
     Attributes:
@@ -65,17 +65,17 @@ class Report:
             return
         keys_max = ASKED_KEYS_MAX if is_asking else None
         for action, mark in _WRITES.items():
-            self._list(mark, State.PENDING, action, keys_max)
+            self._list(mark, KeyState.PENDING, action, keys_max)
         for state, (_, mark, _) in _SKIPS.items():
             self._list(mark, state, None, keys_max)
         self.say("".join(f"{line}\n" for line in self._summary(transactions)))
 
     def _summary(self, transactions: int) -> Iterator[str]:
         yield from self.target.notes
-        counts = [f"{self.plan.count(State.PENDING, one):,} to {mark}" for one, mark in _WRITES.items()]
+        counts = [f"{self.plan.count(KeyState.PENDING, one):,} to {mark}" for one, mark in _WRITES.items()]
         work = ", ".join(counts) if transactions else "nothing to do"
         yield f"Back to revision {self.target.revision}: {work}."
-        if restored := self.plan.count(State.RESTORED):
+        if restored := self.plan.count(KeyState.RESTORED):
             yield f"Already put back: {_number(restored, 'key')}."
         yield from self._skips(_SKIPS)
         if transactions > 1:
@@ -88,10 +88,10 @@ class Report:
         if self.is_json:
             self._write_all(self._json(status, transactions, revisions))
         elif status in ("done", "incomplete") and transactions:
-            states = (State.MODIFIED, State.TOO_LARGE)
+            states = (KeyState.MODIFIED, KeyState.TOO_LARGE)
             for state in states:
                 self._list(_SKIPS[state][1], state, None, None)
-            restored, pending = self.plan.count(State.RESTORED), self.plan.count(State.PENDING)
+            restored, pending = self.plan.count(KeyState.RESTORED), self.plan.count(KeyState.PENDING)
             where = f", up to revision {max(revisions)}" if revisions else ""
             left = f" Not confirmed: {_number(pending, 'key')}." if pending else ""
             done = (
@@ -99,12 +99,12 @@ class Report:
             )
             write("".join(f"{line}\n" for line in (done + left, *self._skips(states))))
 
-    def _skips(self, states: Iterable[State]) -> Iterator[str]:
+    def _skips(self, states: Iterable[KeyState]) -> Iterator[str]:
         for state in states:
             if count := self.plan.count(state):
                 yield f"{_SKIPS[state][2].format(baseline=self.baseline)}: {_number(count, 'key')}."
 
-    def _list(self, mark: str, state: State, action: Action | None, keys_max: int | None) -> None:
+    def _list(self, mark: str, state: KeyState, action: WriteKind | None, keys_max: int | None) -> None:
         label = hex_label if self.printer.hex else key_label
         lines = (f"{mark:<10}{label(key)}\n" for key in islice(self.plan.keys(state, action), keys_max))
         while text := "".join(islice(lines, _TEXTS_PER_WRITE)):
@@ -126,8 +126,8 @@ class Report:
         }
         yield json_text(head).removesuffix("}")
         lists = {
-            **{name: self.plan.keys(State.PENDING, action) for action, name in _WRITES.items()},
-            **{f"{name}d": self.plan.keys(State.RESTORED, action) for action, name in _WRITES.items()},
+            **{name: self.plan.keys(KeyState.PENDING, action) for action, name in _WRITES.items()},
+            **{f"{name}d": self.plan.keys(KeyState.RESTORED, action) for action, name in _WRITES.items()},
             **{name: self.plan.keys(state) for state, (name, _, _) in _SKIPS.items()},
         }
         for name, keys in lists.items():

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
 from etcdpy.commands.ctl.rollback.limits import Limits, exceeds_limit
-from etcdpy.commands.ctl.rollback.plan import Action, Change, State
+from etcdpy.commands.ctl.rollback.plan import Change, KeyState, WriteKind
 from etcdpy.commands.ctl.rollback.plan_watch import Attempt
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 FAILURES_MAX: Final = 8
 
 
-class Writer:
+class PlanWriter:
     """Sends one transaction at a time and uses the watch to determine the outcome for each key.
 
     Attributes:
@@ -87,7 +87,7 @@ class Writer:
             self._limits = Limits(len(changes) // 2, self._limits.size)
         else:
             with self._watch.lock:
-                self._plan.set_state(changes[0].id, State.TOO_LARGE)
+                self._plan.set_state(changes[0].id, KeyState.TOO_LARGE)
 
     def settle_lost_responses(self) -> None:
         """Settle each unanswered transaction whose writes the watch has reported. Keep tracking the rest."""
@@ -111,7 +111,7 @@ class Writer:
                 self._delete_again(key, revision)
 
     def _delete_again(self, key: bytes, revision: int) -> None:
-        request = _transaction([Change(0, key, Action.DELETE, revision, 0, b"")])
+        request = _transaction([Change(0, key, WriteKind.DELETE, revision, 0, b"")])
 
         def delete() -> None:
             response = self._client.try_call(rpcs.TXN, request)
@@ -125,6 +125,7 @@ class Writer:
             self._watch.attempts.remove(attempt)
 
     def _retry(self, work: Callable[[], None]) -> None:
+        """Repeat `work`. Unlike the client's retries, all steps of a rollback share one limit of failures."""
         while True:
             try:
                 work()
@@ -146,7 +147,7 @@ def _transaction(changes: Sequence[Change]) -> pb.TxnRequest:
     for change in changes:
         request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=change.mod_revision)
         operation = request.success.add()
-        if change.action is Action.DELETE:
+        if change.action is WriteKind.DELETE:
             operation.request_delete_range.key = change.key
         else:
             operation.request_put.key, operation.request_put.value = change.key, change.value

@@ -28,7 +28,7 @@ ADDED: Final = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Registration:
+class ProxyRegistration:
     """Registers this proxy's address in the cluster and lists the registered proxies.
 
     Attributes:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.client.settings import Settings
-    from etcdpy.commands.proxy.grpc.members import Registration
+    from etcdpy.commands.proxy.grpc.members import ProxyRegistration
     from etcdpy.commands.proxy.grpc.namespace import Namespace
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
@@ -99,7 +99,7 @@ class ProxySettings:
     cluster: Settings
     http: HttpClient
     namespace: Namespace
-    registration: Registration | None
+    registration: ProxyRegistration | None
     sync_interval_s: float = 0.0
     is_ordered: bool = False
     logs_calls: bool = False
@@ -155,7 +155,7 @@ class Proxy:
     def _watch(self, call: Call, data: bytes) -> None:
         ClientWatches(call, self._cluster, self._watches)
 
-    def _list_members(self, registration: Registration, call: Call, data: bytes) -> None:
+    def _list_members(self, registration: ProxyRegistration, call: Call, data: bytes) -> None:
         decode_request(rpcs.MEMBER_LIST.request, data)  # raises if it is malformed
         self._forwarding.run(call, registration.list_members(call, self._cluster))
 

@@ -1,4 +1,11 @@
-"""The commands of `etcdpyutl backup`, which read the archive of a continuous backup."""
+"""The commands of `etcdpyutl backup`, which read the archive of a continuous backup.
+
+inspection      `backup list` and `backup verify`
+restore         `backup restore`: a new member's data directory by point-in-time recovery
+export          `backup export`: a point-in-time snapshot file
+outcome         the contents and the report of a replay, for `restore` and `export`
+flags           the archive, the recovery target and the output format
+"""
 
 from __future__ import annotations
 
@@ -13,7 +20,6 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
 
-__all__ = ["run_command"]
 
 COMMANDS: Final = {
     "export": export.export,

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.operations.backup.replay import Replay
 
-__all__ = ["export"]
-
 
 def export(arguments: Sequence[str], options: Options) -> None:
     """Write the snapshot file atomically. Never overwrite an existing file."""

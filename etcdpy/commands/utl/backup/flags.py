@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
 
-__all__ = ["open_catalog", "read_moment", "read_timeline_id", "write_result"]
-
 
 def open_catalog(url: str, options: Options) -> Catalog:
     """Open the archive at a URL and return its catalog."""

@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.operations.backup.catalog import Catalog, Span, TimelineCatalog
 
-__all__ = ["list_archive", "verify"]
 
 COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time", "last time", "then")
 

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import Catalog
     from etcdpy.operations.backup.replay import Replay
 
-__all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "recipients_of", "safe_revision"]
 
 # Safety margin for revisions that clients saw but that were never archived, for example during an outage of
 # the backup store.

@@ -45,7 +45,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.replay import Replay
     from etcdpy.state.cluster.bootstrap import Cluster
 
-__all__ = ["restore"]
 
 EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
 
