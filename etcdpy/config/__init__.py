@@ -1,1 +1,27 @@
-"""The configuration of a member: flags, environment variables or a config file, parsed into a `Config`."""
+"""The configuration of a member, its logger and its process setup.
+
+`sources.load` turns a command line, `ETCD_*` variables or a config file into a `Config`. `validation.check`
+then rejects invalid combinations. Code in the member reads settings as attributes of that `Config`.
+
+    flags           the table of all settings: name, type, default and help text
+    value_types     how each type of value is parsed and shown; `ConfigError`
+    settings        `Config`, and the values that are derived from several flags
+    sources         the command line and the environment, and which source wins
+    file            the config file; `yaml_text` parses YAML as Go does
+    validation      errors and warnings for combinations of settings
+    feature_gates   `--feature-gates`
+    removed_flags   flags that etcd has removed and etcdpy still accepts
+    unsupported     flags of etcd that etcdpy refuses
+    hints, help     suggestions after a mistake; `--help` and `--version`
+    logs/           the logger and its outputs
+    process         the event loop, stop signals and systemd notification of a server process
+
+Invariants:
+
+- A setting is declared once, in `flags`. Its variable, config file key and help text follow from that.
+- Names, defaults, error texts and the order of checks are etcd's, so that its command lines keep working.
+- A config file disables flags and variables. A flag and its variable must not both be set.
+- Values of flags that are declared secret are masked in logs.
+
+Start with `flags.py`, then `sources.py`.
+"""

@@ -1,8 +1,8 @@
 """Feature gates (`--feature-gates`), which enable or disable experimental features.
 
 In `--feature-gates=Gate=true,AllBeta=false`, a named gate overrides its stage, and a stage overrides the
-gate's default. The gates and stages are the same as etcd's. If a gate's feature is not implemented, the
-`unsupported` module reports that the gate has no effect.
+gate's default. The gates and stages are the same as etcd's. Each feature is implemented, or has no effect
+that users can see.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from etcdpy.config.value_types import FALSE_TEXTS, TRUE_TEXTS, ConfigError
+from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.text_input import parse_bool
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -60,11 +61,10 @@ def parse_gates(text: str) -> dict[str, bool]:
         name, equals, value = (piece.strip() for piece in part.partition("="))
         if not equals:
             raise BadFeatureGates(f"missing bool value for {name}")
-        if value not in TRUE_TEXTS | FALSE_TEXTS:
-            raise BadFeatureGates(
-                f'invalid value of {name}={value}, err: strconv.ParseBool: parsing "{value}": invalid syntax'
-            )
-        values[name] = value in TRUE_TEXTS
+        try:
+            values[name] = parse_bool(value)
+        except ValueError as error:
+            raise BadFeatureGates(f"invalid value of {name}={value}, err: {error}") from None
     for name in values:
         if name not in GATES and name not in STAGES:
             raise BadFeatureGates(f"unrecognized feature gate: {name}")

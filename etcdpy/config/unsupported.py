@@ -1,12 +1,10 @@
-"""Flags and feature gates of etcd that etcdpy does not support.
+"""Flags of etcd that etcdpy does not support.
 
-An unsupported feature gate is accepted with a warning. An unsupported flag that affects security or which
-cluster the member joins must not be ignored, so the member refuses to start.
+They affect security or which cluster the member joins, and must not be ignored. The member refuses to start.
 """
 
 from __future__ import annotations
 
-from etcdpy.config.feature_gates import GATES
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
@@ -16,20 +14,6 @@ REFUSED = {
     "discovery-insecure-skip-tls-verify": "the gRPC library always verifies server certificates",
 }
 
-# Feature gates that are implemented, or that have no user-visible effect.
-GATES_SUPPORTED = frozenset(
-    {
-        "CompactHashCheck",
-        "FastLeaseKeepAlive",
-        "InitialCorruptCheck",
-        "LeaseCheckpoint",
-        "LeaseCheckpointPersist",
-        "PriorityRequest",
-        "SetMemberLocalAddr",
-        "StopGRPCServiceOnDefrag",
-        "TxnModeWriteWithSharedBuffer",
-    }
-)
 
 assert REFUSED.keys() <= FLAGS.keys(), REFUSED.keys() - FLAGS.keys()
 
@@ -52,12 +36,3 @@ def check_supported(config: Config) -> None:
     for name, reason in REFUSED.items():
         if not is_default(config, name):
             raise NotSupported(f"--{name} is not supported: {reason}")
-
-
-def ineffective_gates(config: Config) -> list[str]:
-    """Return the feature gates that are set but have no effect, for a startup warning."""
-    return sorted(
-        f"--feature-gates={name}={str(on).lower()}"
-        for name, on in config.features.items()
-        if name not in GATES_SUPPORTED and on != GATES[name].default
-    )

@@ -10,7 +10,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import NAME_DEFAULT
-from etcdpy.config.unsupported import check_supported, ineffective_gates
+from etcdpy.config.unsupported import check_supported
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
@@ -152,9 +152,6 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
         found.append((SIMPLE_TOKEN, {}))
     if config.unsafe_no_fsync:
         found.append(("fsync is disabled; a crash of this machine causes data loss", {}))
-    ineffective = ineffective_gates(config)
-    if ineffective:
-        found.append(("these settings have no effect in etcdpy", {"flags": ineffective}))
     return found
 
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from etcdpy.foundation import durations
+from etcdpy.foundation import durations, text_input
 from etcdpy.foundation.durations import DURATION_MAX_NS, NANOSECONDS, duration_text
 from etcdpy.state.cluster.urls import BadUrl, Url, parse_urls
 
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-TRUE_TEXTS = frozenset(("1", "t", "T", "true", "TRUE", "True"))
-FALSE_TEXTS = frozenset(("0", "f", "F", "false", "FALSE", "False"))
 PARSE_ERROR = "parse error"
 DAY_S = 24 * 3600
 URLS_HINT = "write URLs such as http://127.0.0.1:2379 or https://[::1]:2379, with commas only between them"
@@ -87,11 +85,10 @@ class ValueType(Generic[T]):
 
 
 def parse_bool(text: str) -> bool:
-    if text in TRUE_TEXTS:
-        return True
-    if text in FALSE_TEXTS:
-        return False
-    raise BadValue(PARSE_ERROR)
+    try:
+        return text_input.parse_bool(text)
+    except ValueError:
+        raise BadValue(PARSE_ERROR) from None
 
 
 _DIGITS = re.compile(r"[+-]?(0[xX][0-9a-fA-F_]+|0[bB][01_]+|0[oO][0-7_]+|0[0-7_]*|[1-9][0-9_]*)")

@@ -133,14 +133,14 @@ class FileSink:
             os.close(descriptor)
 
 
-class RotatedFile:
+class RotatedFile(FileSink):
     """A file with rotation. Thread-safe."""
 
     def __init__(self, path: Path, rotation: Rotation) -> None:
+        super().__init__(path)
         self._path = path
         self._rotation = rotation
         self._lock = threading.Lock()
-        self._descriptor: int | None = open_to_append(path)
         self._bytes = path.stat().st_size
         self._bytes_max = rotation.size_megabytes * MEGABYTE
 
@@ -153,13 +153,11 @@ class RotatedFile:
                     # Keep writing to the oversized file, and retry after another `maxsize` megabytes.
                     self._bytes = 0
             self._bytes += len(line)
-            return self._descriptor is not None and write_all(self._descriptor, line)
+            return super().write(line)
 
     def close(self) -> None:
         with self._lock:
-            descriptor, self._descriptor = self._descriptor, None
-            if descriptor is not None:
-                os.close(descriptor)
+            super().close()
 
     def backups(self) -> list[Path]:
         """Return the rotated files, newest first."""

@@ -7,7 +7,6 @@ from etcdpy.foundation.metrics.histogram import Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 
-COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
 
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 

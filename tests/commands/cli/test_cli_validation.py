@@ -8,7 +8,7 @@ from etcdpy.config.feature_gates import GATES
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
-from etcdpy.config.unsupported import GATES_SUPPORTED, REFUSED, check_supported, ineffective_gates
+from etcdpy.config.unsupported import REFUSED, check_supported
 from etcdpy.config.validation import UnsetAdvertiseClientUrls, check, check_initial_cluster, find_warnings
 from etcdpy.config.value_types import ConfigError
 
@@ -172,16 +172,6 @@ def test_unsupported_flags_are_refused(name: str) -> None:
     setattr(config, FLAGS[name].attribute, other_value(name))
     with pytest.raises(ConfigError, match=f"^--{name} is not supported: "):
         check_supported(config)
-
-
-def test_default_gates_are_effective() -> None:
-    assert ineffective_gates(Config()) == []
-
-
-@pytest.mark.parametrize("name", sorted(GATES))
-def test_gates_without_a_feature_are_reported(name: str) -> None:
-    flag = f"--feature-gates={name}={'false' if GATES[name].default else 'true'}"
-    assert ineffective_gates(config_of(flag)) == ([] if name in GATES_SUPPORTED else [flag])
 
 
 def test_feature_gates_are_set_by_name_and_stage() -> None:
