@@ -95,5 +95,5 @@ def test_exit_code_of_etcdpyutl(tmp_path: Path, name: str) -> None:
 
 
 def test_all_exit_codes_are_tested() -> None:
-    known = {getattr(errors, name) for name in errors.__all__ if name.startswith("EXIT_")}
+    known = {getattr(errors, name) for name in vars(errors) if name.startswith("EXIT_")}
     assert known | {0} == {code for code, *_ in CTL.values()}

@@ -4,16 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.commands.commandline.go_text import (
-    duration_text,
-    json_text,
-    parse_duration,
-    parse_int,
-    parse_uint,
-    quote,
-    split_words,
-    unquote,
-)
+from etcdpy.commands.commandline.go_text import json_text, parse_int, parse_uint, quote, split_words, unquote
+from etcdpy.foundation.durations import duration_text, parse_duration
 
 
 @pytest.mark.parametrize(
