@@ -196,20 +196,17 @@ class ClusterCalls(Calls):
     @sync_or_async
     async def alarms(self) -> list[Alarm]:
         """Return the active alarms."""
-        request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
-        response = await self._send(rpcs.ALARM, request, repeatable=True)
+        return await self._alarms()
+
+    async def _alarms(self) -> list[Alarm]:
+        response = await self._send(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.GET), repeatable=True)
         return [Alarm(one.memberID, _ALARM_BY_TYPE[int(one.alarm)]) for one in response.alarms]
 
     @sync_or_async
     async def disarm(self, *alarms: Alarm) -> list[Alarm]:
         """Deactivate these alarms, or all if none are given, and return those that were active."""
-        chosen = list(alarms)
-        if not chosen:
-            request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
-            found = await self._send(rpcs.ALARM, request, repeatable=True)
-            chosen = [Alarm(one.memberID, _ALARM_BY_TYPE[int(one.alarm)]) for one in found.alarms]
         disarmed = []
-        for alarm in chosen:
+        for alarm in alarms or await self._alarms():
             request = pb.AlarmRequest(
                 action=pb.AlarmRequest.DEACTIVATE, memberID=alarm.member_id, alarm=_ALARMS[alarm.kind]
             )

@@ -597,16 +597,10 @@ def _flags() -> dict[str, Flag]:
             unit = value_type.unit
             assert declared.name.endswith(unit), f"{declared.name} does not end with its unit {unit}"
             name = declared.name.removesuffix(unit).replace("_", "-")
-            table[name] = Flag(
-                name,
-                declared.name,
-                value_type,
-                declared.default,
-                declared.metadata["description"],
-                section.__doc__ or "",
-                name if declared.metadata["file_key"] == "" else declared.metadata["file_key"],
-                declared.metadata["is_secret"],
-            )
+            details = {**declared.metadata, "section": section.__doc__ or ""}
+            if details["file_key"] == "":
+                details["file_key"] = name
+            table[name] = Flag(name, declared.name, default=declared.default, **details)
     return table
 
 

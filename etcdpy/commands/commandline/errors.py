@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.redaction import hide_in_message
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
 EXIT_ERROR: Final = 1
 EXIT_BAD_CONNECTION: Final = 2
@@ -29,3 +30,12 @@ def check_argument_count(arguments: Sequence[str], count: int, text: str) -> Non
     """Raise CommandError with `text` unless there are exactly `count` arguments."""
     if len(arguments) != count:
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
+
+
+@contextmanager
+def value_errors(template: str = "{}", code: int = EXIT_BAD_ARGUMENTS) -> Iterator[None]:
+    """Convert a parser's ValueError to a CommandError whose message is `template`, filled with its text."""
+    try:
+        yield
+    except ValueError as error:
+        raise CommandError(template.format(error), code) from error

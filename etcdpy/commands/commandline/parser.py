@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
 from etcdpy.foundation.durations import duration_text, parse_duration
@@ -18,6 +18,8 @@ from etcdpy.foundation.text_input import parse_bool, split_list
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+
+T = TypeVar("T")
 
 SUGGESTION_DISTANCE_MAX: Final = 2
 
@@ -104,28 +106,23 @@ class Options:
     argv: tuple[str, ...] = ()
 
     def text(self, name: str) -> str:
-        value = self.values[name]
-        assert isinstance(value, str), f"--{name} is {value!r}"
-        return value
+        return self._value(name, str)
 
     def texts(self, name: str) -> tuple[str, ...]:
-        value = self.values[name]
-        assert isinstance(value, tuple), f"--{name} is {value!r}"
-        return value
+        return self._value(name, tuple)
 
     def number(self, name: str) -> int:
-        value = self.values[name]
-        assert isinstance(value, int), f"--{name} is {value!r}"
-        return value
+        return self._value(name, int)
 
     def seconds(self, name: str) -> float:
-        value = self.values[name]
-        assert isinstance(value, Seconds), f"--{name} is {value!r}"
-        return value
+        return self._value(name, Seconds)
 
     def is_set(self, name: str) -> bool:
+        return self._value(name, bool)
+
+    def _value(self, name: str, kind: type[T]) -> T:
         value = self.values[name]
-        assert isinstance(value, bool), f"--{name} is {value!r}"
+        assert isinstance(value, kind), f"--{name} is {value!r}"
         return value
 
 

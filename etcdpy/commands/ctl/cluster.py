@@ -10,6 +10,7 @@ from etcdpy.commands.commandline.errors import (
     EXIT_BAD_FEATURE,
     CommandError,
     check_argument_count,
+    value_errors,
 )
 from etcdpy.commands.commandline.go_text import parse_uint, quote
 from etcdpy.commands.ctl import responses
@@ -26,10 +27,8 @@ if TYPE_CHECKING:
 
 def _parse_member_id(arguments: Sequence[str]) -> int:
     check_argument_count(arguments, 1, "member ID is not provided")
-    try:
+    with value_errors("bad member ID arg ({}), expecting ID in Hex"):
         return parse_uint(arguments[0], 16)
-    except ValueError as error:
-        raise CommandError(f"bad member ID arg ({error}), expecting ID in Hex", EXIT_BAD_ARGUMENTS) from error
 
 
 def _parse_peer_urls(options: Options) -> list[str]:
@@ -122,10 +121,8 @@ def member_list(arguments: Sequence[str], options: Options) -> None:
 def move_leader(arguments: Sequence[str], options: Options) -> None:
     """Transfer leadership to another member. One of the endpoints must be the current leader."""
     check_argument_count(arguments, 1, "move-leader command needs 1 argument")
-    try:
+    with value_errors():
         target = parse_uint(arguments[0], 16)
-    except ValueError as error:
-        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
     client = open_client(options)
     endpoints = client.settings.endpoints
     for endpoint in endpoints:

@@ -14,8 +14,10 @@ from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_BAD_FEATURE,
+    EXIT_ERROR,
     CommandError,
     check_argument_count,
+    value_errors,
 )
 from etcdpy.commands.commandline.go_text import parse_int, quote
 from etcdpy.commands.ctl import responses
@@ -164,11 +166,8 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
         value = text_bytes(arguments[1]) if len(arguments) > 1 else sys.stdin.buffer.read()
         if len(arguments) == 1 and not value:
             raise _missing_put_arguments()
-    try:
+    with value_errors("bad lease ID ({}), expecting ID in Hex"):
         lease = parse_int(options.text("lease"), 16)
-    except ValueError as error:
-        text = f"bad lease ID ({error}), expecting ID in Hex"
-        raise CommandError(text, EXIT_BAD_ARGUMENTS) from error
     return pb.PutRequest(
         key=text_bytes(arguments[0]),
         value=value,
@@ -216,10 +215,8 @@ def delete_request(arguments: Sequence[str], options: Options) -> pb.DeleteRange
 def compaction(arguments: Sequence[str], options: Options) -> None:
     """Discard the history before a revision."""
     check_argument_count(arguments, 1, "compaction command needs 1 argument")
-    try:
+    with value_errors(code=EXIT_ERROR):
         revision = parse_int(arguments[0])
-    except ValueError as error:
-        raise CommandError(str(error)) from error
     client = open_client(options)
     request = pb.CompactionRequest(revision=revision, physical=options.is_set("physical"))
     client.call(rpcs.COMPACT, request)

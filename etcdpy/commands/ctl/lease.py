@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs
 from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
     EXIT_BAD_CONNECTION,
     CommandError,
     check_argument_count,
+    value_errors,
 )
 from etcdpy.commands.commandline.go_text import parse_int
 from etcdpy.commands.ctl import responses
@@ -24,19 +24,15 @@ if TYPE_CHECKING:
 
 
 def _parse_lease_id(text: str) -> int:
-    try:
+    with value_errors("bad lease ID arg ({}), expecting ID in Hex"):
         return parse_int(text, 16)
-    except ValueError as error:
-        raise CommandError(f"bad lease ID arg ({error}), expecting ID in Hex", EXIT_BAD_ARGUMENTS) from error
 
 
 def grant(arguments: Sequence[str], options: Options) -> None:
     """Create a lease."""
     check_argument_count(arguments, 1, "lease grant command needs TTL argument")
-    try:
+    with value_errors("bad TTL ({})"):
         seconds = parse_int(arguments[0])
-    except ValueError as error:
-        raise CommandError(f"bad TTL ({error})", EXIT_BAD_ARGUMENTS) from error
     client = open_client(options)
     with command_errors(template="failed to grant lease ({})"):
         response = client.try_call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=seconds))

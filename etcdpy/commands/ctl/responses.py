@@ -6,6 +6,7 @@ characters in names, URLs, versions and errors are escaped. Keys and values are 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
@@ -155,11 +156,8 @@ def _lease(
 
 def member_change(response: Any, text: str, printer: Printer) -> Output:
     """Return the output of a command that changes the membership. The simple format prints `text`."""
-    return Output(
-        simple=lambda: text + "\n",
-        json=lambda: _membership_json(response, printer),
-        protobuf=response.SerializeToString,
-    )
+    output = confirmation(response, text, has_fields=False)
+    return replace(output, json=lambda: _membership_json(response, printer))
 
 
 def member_list(response: pb.MemberListResponse, printer: Printer) -> Output:

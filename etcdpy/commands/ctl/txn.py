@@ -11,7 +11,12 @@ import sys
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError, check_argument_count
+from etcdpy.commands.commandline.errors import (
+    EXIT_INVALID_INPUT,
+    CommandError,
+    check_argument_count,
+    value_errors,
+)
 from etcdpy.commands.commandline.go_text import SPACES, parse_int, quote, split_words, trim_space, unquote
 from etcdpy.commands.commandline.help import usage_text
 from etcdpy.commands.commandline.parser import Command, Flag, HelpRequested, Options, UsageError, parse
@@ -138,10 +143,8 @@ def _split_compare(text: str) -> tuple[str, str, str | None]:
 
 def parse_operation(line: str) -> pb.RequestOp:
     """Parse an operation such as `put key "a value"`, including its flags. Raises CommandError."""
-    try:
+    with value_errors(code=EXIT_INVALID_INPUT):
         words = [as_argument(word) for word in split_words(line)]
-    except ValueError as error:
-        raise CommandError(str(error), EXIT_INVALID_INPUT) from error
     if len(words) < 2:
         raise CommandError(f"invalid txn compare request: {line}", EXIT_INVALID_INPUT)
     try:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Unimplemented
 from etcdpy.client.sync_async import iterate_sync
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import command_errors, open_client
@@ -73,10 +73,8 @@ def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
         prefixes_max=options.number("prefixes"),
         keys_max=options.number("keys"),
     )
-    try:
+    with value_errors():
         check_request(request)
-    except ValueError as error:
-        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from None
     return request
 
 

@@ -18,6 +18,7 @@ from etcdpy.commands.commandline.errors import (
     EXIT_INTERRUPTED,
     EXIT_INVALID_INPUT,
     CommandError,
+    value_errors,
 )
 from etcdpy.commands.commandline.go_text import quote, split_words
 from etcdpy.commands.commandline.parser import Options, parse_flags
@@ -129,10 +130,8 @@ def _run_interactively(options: Options, keys_from_environment: tuple[str, ...])
     watches: list[ResumingWatch] = []
     for line in iter(read_line, ""):
         line = line.removesuffix("\n")
-        try:
+        with value_errors(code=EXIT_INVALID_INPUT):
             words = [as_argument(word) for word in split_words(line)]
-        except ValueError as error:
-            raise CommandError(str(error), EXIT_INVALID_INPUT) from error
         match words[:1]:
             case []:
                 sys.stderr.write(f"Invalid command: {line} (watch and progress supported)\n")
@@ -155,10 +154,8 @@ def _start_watch(
     words: Sequence[str],
     keys_from_environment: tuple[str, ...],
 ) -> None:
-    try:
+    with value_errors():
         arguments, options = parse_flags(flags.WATCH, words)
-    except ValueError as error:
-        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
     parsed = _parse_arguments(arguments, words, options, keys_from_environment)
     try:
         request = parsed.request()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.commands.commandline.go_text import parse_int
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.database import (
@@ -81,10 +81,8 @@ def migrate(arguments: Sequence[str], options: Options) -> None:
 def _parse_target(text: str) -> Version:
     if text.count(".") != 1:
         raise CommandError(f'wrong target version format, expected "X.Y", got "{text}"', EXIT_BAD_ARGUMENTS)
-    try:
+    with value_errors("failed to parse target version: {}"):
         major, minor = (parse_int(part, 10) for part in text.split("."))
-    except ValueError as error:
-        raise CommandError(f"failed to parse target version: {error}", EXIT_BAD_ARGUMENTS) from error
     version = Version(major, minor)
     if version < OLDEST:
         raise CommandError(
