@@ -6,7 +6,7 @@ import os
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.commands.ctl.printer import Output, write
@@ -21,19 +21,16 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
 
-FORMATS: Final = ("simple", "table", "json")
 # Minimum timeout for `--hash`, because computing a hash reads the whole database.
 HASH_TIMEOUT_S_MIN: Final = 60.0
 
 
 def doctor(arguments: Sequence[str], options: Options) -> None:
     """Examine the cluster and print the findings. The most severe finding determines the exit code."""
-    if arguments:
-        raise CommandError("doctor command accepts no arguments; use --endpoints", EXIT_BAD_ARGUMENTS)
+    check_argument_count(arguments, 0, "doctor command accepts no arguments; use --endpoints")
     with closing(open_client(options, authenticate=False)) as client:
         printer, settings = client.printer, client.settings
-    if printer.format not in FORMATS:
-        raise CommandError(f"{printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    printer.require_format("simple", "table", "json")
     if client.command_timeout <= 0 or settings.dial_timeout <= 0:
         raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)
     access = Access(settings, hash_timeout_s=client.command_timeout, hashes_only_if_cheap=True)
