@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.testing.simulation.machine import HEARTBEAT_MS
 from etcdpy.testing.simulation.network import Cut
-from etcdpy.testing.simulation.simulator import HEARTBEAT_MS, Simulator
+from etcdpy.testing.simulation.simulator import Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -1,1 +1,12 @@
-"""Deterministic simulation of whole clusters on simulated clocks, disks and networks, with faults."""
+"""Deterministic simulation of whole clusters on simulated clocks, disks and networks, with faults.
+
+simulator    one run, from its seed to the checks of the final state; read it first
+conditions   what a seed chooses: network, disks, flags and the mix of faults
+faults       injects crashes, partitions, resets, pauses and full disks
+machine      runs a production member on simulated parts: `clock`, `loop`, `disk`, `backend`
+network      links and partitions; `sockets` are its TCP connections, and `peers` connects the peer port
+checkers     the invariants of Raft and of the stores; `linearizability` checks the clients' history
+clients      read and write keys; others are in `watchers`, `leases` and `bulk`, and `reads` serves them
+operators    change members and users, compact, defragment and compare hashes
+backups      archivers with an unreliable store, and the checks of their archive
+"""

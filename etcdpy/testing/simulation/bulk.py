@@ -11,8 +11,6 @@ from etcdpy.testing.simulation.operators import Operator
 from etcdpy.testing.simulation.reads import read_in_steps
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from google.protobuf.message import Message
 
     from etcdpy.testing.simulation.machine import Process, World
@@ -37,8 +35,8 @@ class BulkClient(Operator):
     entry is being applied.
     """
 
-    def __init__(self, world: World, choose_process: Callable[[], Process | None]) -> None:
-        super().__init__(world, choose_process, 0.05)
+    def __init__(self, world: World) -> None:
+        super().__init__(world, 0.05)
         self._lease_id = 0
 
     def act(self, process: Process) -> None:
@@ -48,9 +46,9 @@ class BulkClient(Operator):
                 self._world.events["read during a large entry"] += 1
                 _check_whole(machine.process)
         _check_whole(process)
-        if not self.stopped and self._rng.random() < READS:
+        if not self._world.is_healed and self._rng.random() < READS:
             self._read(process)
-        if not self.stopped and self._rng.random() < WRITES:
+        if not self._world.is_healed and self._rng.random() < WRITES:
             has_keys = process.member.state.store.current(START + b"0") is not None
             (self._remove if has_keys else self._write)(process)
 
@@ -99,10 +97,7 @@ class BulkClient(Operator):
             self._propose(process, "txn", pb.TxnRequest(compare=[exist], success=operations))
 
     def _propose(self, process: Process, kind: str, request: Message) -> None:
-        member = process.member
-        member.propose(
-            kind, request.SerializeToString(), self._counting(f"large {kind}"), member.state.auth.root
-        )
+        process.propose(kind, request, self._counting(f"large {kind}"))
 
 
 def _check_whole(process: Process) -> None:

@@ -195,7 +195,7 @@ class RaftChecker:
         before.terms, before.term, before.vote = terms, node.term, node.vote
 
 
-class MemberView:
+class ProgressChecker:
     """Checks that the term and the commit index of a running member never decrease."""
 
     __slots__ = ("_checker", "_commit", "_node", "_term", "is_leader")

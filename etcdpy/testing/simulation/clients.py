@@ -20,11 +20,9 @@ from etcdpy.testing.simulation.reads import read_in_steps
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
 
     from etcdpy.server.proposals import Result
     from etcdpy.testing.simulation.checkers import StoreChecker
-    from etcdpy.testing.simulation.clock import SimClock
     from etcdpy.testing.simulation.machine import Process, World
 
 # Errors that guarantee that the request had no effect.
@@ -35,7 +33,7 @@ WITHOUT_EFFECT = (CallerDeadline, ProposalDropped, TooManyRequests, AuthError)
 GROUP, GROUP_END, GROUP_KEYS = b"t/", b"t0", 3
 
 
-class History:
+class CallHistory:
     """The requests of all clients, and the newest revision of each key that any client has seen."""
 
     def __init__(self, stores: StoreChecker) -> None:
@@ -93,48 +91,28 @@ class Workload:
     read_share: float
 
 
-class Client:
-    """A simulated client that sends random reads, puts, deletes and compare-and-swaps, one at a time.
+class KeyClient:
+    """A simulated client that sends random reads, puts, deletes and compare-and-swaps, one at a time."""
 
-    Args:
-        choose_process: returns a running member, or None.
-    """
-
-    def __init__(
-        self,
-        number: int,
-        clock: SimClock,
-        rng: random.Random,
-        history: History,
-        workload: Workload,
-        choose_process: Callable[[int], Process | None],
-        trace: Callable[..., None],
-    ) -> None:
+    def __init__(self, world: World, number: int, history: CallHistory, workload: Workload) -> None:
+        self._world, self._clock, self._rng = world, world.clock, world.rng
         self._number = number
-        self._clock = clock
-        self._rng = rng
         self._history = history
-        self._keys = workload.keys
-        self._pause_s = workload.pause_s
-        self._timeout_s = workload.timeout_s
-        self._read_share = workload.read_share
-        self._choose_process = choose_process
-        self._trace = trace
+        self._workload = workload
         self._last_seen: bytes | None = None
         self._call: Call | None = None
-        self.stopped = False
 
     def act(self, _: object = None) -> None:
         """Send the next request."""
-        process = self._choose_process(self._number)
-        if self.stopped:
+        process = self._world.choose_process(self._number)
+        if self._world.is_healed:
             return
         if process is None:
             self._next()
             return
         call = self._call = self._new_call()
-        self._trace("call", self._number, process.machine.name, call)
-        self._clock.later(self._timeout_s * (0.2 + self._rng.random()), self._time_out, call)
+        self._world.trace("call", self._number, process.machine.name, call)
+        self._clock.later(self._workload.timeout_s * (0.2 + self._rng.random()), self._time_out, call)
         if call.kind is Kind.READ:
             self._read(process, call)
         else:
@@ -144,10 +122,10 @@ class Client:
 
     def _new_call(self) -> Call:
         rng = self._rng
-        key = self._keys[int(rng.random() * len(self._keys))]
+        key = self._workload.keys[int(rng.random() * len(self._workload.keys))]
         start = self._history.next_timestamp()
         value = b"%d" % start
-        if rng.random() < self._read_share:
+        if rng.random() < self._workload.read_share:
             return Call(self._number, key, Kind.READ, start=start)
         draw = rng.random()
         if draw < 0.6:
@@ -163,14 +141,14 @@ class Client:
 
     def _next(self) -> None:
         self._call = None
-        self._clock.later(2 * self._pause_s * self._rng.random(), self.act)
+        self._clock.later(2 * self._workload.pause_s * self._rng.random(), self.act)
 
     def _finish(self, call: Call, seen: bytes | None) -> None:
         """Record the response. If the request has already timed out, its outcome stays unknown."""
         if self._call is call:
             call.seen = self._last_seen = seen
             call.end = self._history.next_timestamp()
-            self._trace("answer", self._number, call)
+            self._world.trace("answer", self._number, call)
             self._next()
 
     # Reading.
@@ -215,10 +193,10 @@ class Client:
                 self._history.check_write(call, result.revision)
             self._finish(call, seen)
 
-        process.member.propose(kind, request.SerializeToString(), done, process.member.state.auth.root)
+        process.propose(kind, request, done)
 
     def _refused(self, call: Call, error: Exception) -> None:
-        self._trace("refused", self._number, type(error).__name__, call)
+        self._world.trace("refused", self._number, type(error).__name__, call)
         if isinstance(error, WITHOUT_EFFECT):
             # The write had no effect, so forget it. If its value appears later, the linearizability check
             # fails.
@@ -272,18 +250,15 @@ def _answer(call: Call, result: Result) -> tuple[bytes | None, bool]:
 class GroupClient:
     """Writes, deletes and reads several keys in one request each, and checks that this is atomic."""
 
-    def __init__(self, world: World, choose_process: Callable[[], Process | None], pause_s: float) -> None:
-        self._clock = world.clock
-        self._rng = world.rng
-        self._choose_process = choose_process
+    def __init__(self, world: World, pause_s: float) -> None:
+        self._world, self._clock, self._rng = world, world.clock, world.rng
         self._pause_s = pause_s
-        self.stopped = False
 
     def act(self, _: object = None) -> None:
         """Send the next request."""
-        if self.stopped:
+        if self._world.is_healed:
             return
-        process = self._choose_process()
+        process = self._world.choose_process()
         if process is not None:
             draw = self._rng.random()
             if draw < 0.4:
@@ -291,8 +266,7 @@ class GroupClient:
             elif draw < 0.8:
                 self._write(process)
             else:
-                request = pb.DeleteRangeRequest(key=GROUP, range_end=GROUP_END)
-                self._propose(process, "delete_range", request)
+                process.propose("delete_range", pb.DeleteRangeRequest(key=GROUP, range_end=GROUP_END))
             process.run_pending()
         self._clock.later(2 * self._pause_s * self._rng.random(), self.act)
 
@@ -304,11 +278,7 @@ class GroupClient:
                 txn = txn.success.add().request_txn
             put = txn.success.add().request_put
             put.key, put.value = GROUP + b"%d" % number, value
-        self._propose(process, "txn", request)
-
-    def _propose(self, process: Process, kind: str, request: pb.TxnRequest | pb.DeleteRangeRequest) -> None:
-        member = process.member
-        member.propose(kind, request.SerializeToString(), lambda result: None, member.state.auth.root)
+        process.propose("txn", request)
 
     def _read(self, process: Process) -> None:
         def read(kvs: list[bytes], count: int) -> None:
@@ -321,6 +291,3 @@ class GroupClient:
                 read_in_steps(process, pb.RangeRequest(key=GROUP, range_end=GROUP_END), read)
 
         process.member.confirm_read(confirmed)
-
-
-__all__ = ["Client", "GroupClient", "History"]

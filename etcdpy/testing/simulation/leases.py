@@ -16,8 +16,6 @@ from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.machine import STEP_S_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.testing.simulation.machine import Process, World
 
 # Average number of renewal attempts per TTL.
@@ -35,22 +33,12 @@ class LeaseClient:
     """Keeps one lease alive, with up to two keys attached, and requests a new lease when it expires.
 
     Args:
-        choose_process: returns a running member, or None.
         stays_at_leader: send renewals only to the leader that granted the lease, until it loses leadership.
             This is the worst case for the next leader.
     """
 
-    def __init__(
-        self,
-        world: World,
-        choose_process: Callable[[], Process | None],
-        *,
-        stays_at_leader: bool = False,
-    ) -> None:
-        self._world = world
-        self._clock = world.clock
-        self._rng = world.rng
-        self._choose_process = choose_process
+    def __init__(self, world: World, *, stays_at_leader: bool) -> None:
+        self._world, self._clock, self._rng = world, world.clock, world.rng
         self._ttl_s = 1
         self._lease_id = 0
         self._granted_index = 0
@@ -65,21 +53,20 @@ class LeaseClient:
         self._renews_at: Process | None = None
         self._revoked_before: dict[int, int] = {}
         """For each member id, its count of revoked leases when this lease was last seen unexpired."""
-        self.stopped = False
 
     def act(self, _: object = None) -> None:
         """Renew the lease, or get a new one."""
         if self._granted_index:
             self._check()
-        process = self._choose_process()
+        process = self._world.choose_process()
         leader = self._renews_at
         is_deposed = leader is not None and not (leader.alive and leader.member.is_leader)
-        if self.stopped or is_deposed or self._rng.random() < LEAVES:
+        if self._world.is_healed or is_deposed or self._rng.random() < LEAVES:
             self._is_kept = False
         if process is not None and self._granted_index:
             if self._is_kept:
                 self._renew(self._renews_at or process)
-        elif process is not None and not self.stopped and self._clock.now >= self._promised_until:
+        elif process is not None and not self._world.is_healed and self._clock.now >= self._promised_until:
             self._grant(process)
         self._clock.later(self._ttl_s / ATTEMPTS * 2 * self._rng.random(), self.act)
 
@@ -102,16 +89,13 @@ class LeaseClient:
                 self._renews_at = None if leader is None else leader.process
                 self._attach(process)
 
-        request = pb.LeaseGrantRequest(ID=lease_id, TTL=self._ttl_s)
-        member.propose("lease_grant", request.SerializeToString(), done, member.state.auth.root)
+        process.propose("lease_grant", pb.LeaseGrantRequest(ID=lease_id, TTL=self._ttl_s), done)
         process.run_pending()
 
     def _attach(self, process: Process) -> None:
         for number in range(self._rng.randrange(3)):
             key = b"l/%d" % ((self._lease_id + number) % 5)
-            put = pb.PutRequest(key=key, value=b"%x" % self._lease_id, lease=self._lease_id)
-            member = process.member
-            member.propose("put", put.SerializeToString(), lambda result: None, member.state.auth.root)
+            process.propose("put", pb.PutRequest(key=key, value=b"%x" % self._lease_id, lease=self._lease_id))
 
     def _renew(self, process: Process) -> None:
         """Renew the lease in the same way as the LeaseKeepAlive stream in `rpc.services.lease`."""

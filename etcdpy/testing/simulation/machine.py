@@ -9,8 +9,8 @@ crashes; a `Process` lasts from one start to the next crash.
 from __future__ import annotations
 
 import string
-from collections import deque
-from dataclasses import replace
+from collections import Counter, deque
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from etcdpy.api.peer.port import PeerPort
@@ -32,19 +32,22 @@ from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
-from etcdpy.testing.simulation.checkers import MemberView, Violation
+from etcdpy.testing.simulation.checkers import ProgressChecker, Violation
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
 from etcdpy.testing.simulation.loop import Cpu, SimLoop
-from etcdpy.testing.simulation.peers import Sender, SimLocalMember
+from etcdpy.testing.simulation.peers import CheckedSender, SimLocalMember
 
 if TYPE_CHECKING:
     import asyncio
     import random
     from collections.abc import Callable
 
+    from google.protobuf.message import Message
+
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.server import HttpServer
     from etcdpy.raft.messages import Ready
+    from etcdpy.server.proposals import Result
     from etcdpy.server.space.actions import Action
     from etcdpy.state.cluster.bootstrap import Cluster
     from etcdpy.storage.backend import Backend
@@ -57,8 +60,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 # A small WAL segment size, so that even a short run fills and releases segments.
-SEGMENT_BYTES = 6_000
-CHECKPOINT_INTERVAL_S = 2
+SMALL_LIMITS = Limits(segment_bytes=6_000, checkpoint_interval_s=2)
+HEARTBEAT_MS = 100
 # The Unix time at which a simulation begins.
 EPOCH_S = 1_700_000_000
 TOKEN_TTL_S = 300.0
@@ -71,6 +74,7 @@ TURN_STEPS_MAX = 8
 STEP_S_MAX = 0.01
 
 
+@dataclass(frozen=True, slots=True)
 class DiskSpeed:
     """The latency distribution of a machine's disk writes.
 
@@ -80,10 +84,9 @@ class DiskSpeed:
         stall: fraction of asynchronous writes that take fifty times as long.
     """
 
-    def __init__(self, at_once: float, slow_s: float, stall: float) -> None:
-        self.at_once = at_once
-        self.slow_s = slow_s
-        self.stall = stall
+    at_once: float
+    slow_s: float
+    stall: float
 
     def delay(self, rng: random.Random) -> float:
         """Return a random duration in seconds for one write; 0 means that it finishes immediately."""
@@ -93,39 +96,44 @@ class DiskSpeed:
         return delay * 50 if rng.random() < self.stall else delay
 
 
+@dataclass
 class World:
     """The state shared by all machines in one simulation.
 
     Attributes:
         machines: the machines by member id, excluding removed members.
-        events: counters for the situations that a run is expected to cover.
+        rows_max: maximum rows per scheduler step. Below `ROWS_MAX`, each step is randomly delayed.
+        delayed_share: the fraction of events after which a process delays its pending callbacks.
+        on_start: called with each new process before it runs.
+        is_healed: the run is ending. No more faults occur, and clients and operators make no more changes.
     """
 
-    def __init__(
-        self,
-        clock: SimClock,
-        rng: random.Random,
-        network: SimNetwork,
-        raft_checker: RaftChecker,
-        store_checker: StoreChecker,
-        trace: Callable[..., None],
-    ) -> None:
-        self.clock = clock
-        self.rng = rng
-        self.network = network
-        self.raft_checker = raft_checker
-        self.store_checker = store_checker
-        self.trace = trace
-        self.log = Logger.silent()
-        self.machines: dict[int, Machine] = {}
-        self.events = network.events
-        self.limits = Limits(SEGMENT_BYTES, checkpoint_interval_s=CHECKPOINT_INTERVAL_S)
-        self.rows_max = ROWS_MAX
-        """Maximum rows per scheduler step. With a value below `ROWS_MAX`, each step is randomly delayed."""
-        self.delayed_share = 0.1
-        """The fraction of events after which a process delays its pending callbacks."""
-        self.on_start: Callable[[Process], None] = lambda process: None
-        """Called with each new process before it runs."""
+    clock: SimClock
+    rng: random.Random
+    network: SimNetwork
+    raft_checker: RaftChecker
+    store_checker: StoreChecker
+    trace: Callable[..., None]
+    log: Logger = field(default_factory=Logger.silent)
+    machines: dict[int, Machine] = field(default_factory=dict)
+    limits: Limits = SMALL_LIMITS
+    rows_max: int = ROWS_MAX
+    delayed_share: float = 0.1
+    on_start: Callable[[Process], None] = lambda process: None
+    is_healed: bool = False
+
+    @property
+    def events(self) -> Counter[str]:
+        """Counters for the situations that a run is expected to cover."""
+        return self.network.events
+
+    def choose_process(self, client: int = 0) -> Process | None:
+        """Choose the member for a client's next request. Odd-numbered clients stick to one member."""
+        machines = list(self.machines.values())
+        machine = machines[(client // 2 if client % 2 else int(self.rng.random() * 1000)) % len(machines)]
+        process, cpu = machine.process, machine.cpu
+        is_frozen = cpu.starved_until <= self.clock.now < cpu.paused_until
+        return None if process is None or is_frozen or process.member.is_learner else process
 
 
 class CheckedMember(Member):
@@ -216,8 +224,6 @@ class Machine:
         self.process: Process | None = None
         self.give_up: Callable[[], None] = lambda: None
         """Called when the member has stopped because of an error."""
-        self.removed: Callable[[], None] = lambda: None
-        """Called when the member has stopped because it was removed from the cluster."""
         self.during_save: Callable[[], None] | None = None
         """Called once during the next save, to inject a fault at that moment."""
         self.starts = 0
@@ -233,6 +239,24 @@ class Machine:
         self.host.has_power = True
         self.process = process = Process(self)
         return process
+
+    def boot(self) -> None:
+        """Start a process and, after a random delay, its ticks. Do nothing if a process is running."""
+        if self.process is not None:
+            return
+        process, world = self.start(), self.world
+        world.trace("start", self.name, process.node.term, process.node.commit, process.node.last_index)
+        process.run_pending()
+        process.call_later(world.rng.random() * HEARTBEAT_MS / 1000, process.runtime.start)
+        if world.rng.random() < 0.5:
+            process.call_later(5 * HEARTBEAT_MS / 1000, process.runtime.skip_ticks)
+
+    def remove(self) -> None:
+        """Remove the machine from the world, because its member has left the cluster."""
+        if self.process is not None:
+            self.world.trace("removed", self.name)
+            self.crash()
+        self.world.machines.pop(self.id, None)
 
     def crash(self, *, is_silent: bool = False) -> None:
         """Simulate a power failure: in-flight writes may not complete, and unsynced sectors may be lost.
@@ -341,7 +365,7 @@ class Process:
         self.node = self.member.node
         self.node.read_index = self._read_index  # type: ignore[method-assign]
         world.raft_checker.restarted(self.node)
-        self.loop.after_event = MemberView(world.raft_checker, self.node).check_progress
+        self.loop.after_event = ProgressChecker(world.raft_checker, self.node).check_progress
         self.peer_api = SimLocalMember(self)
         self.run_pending(self._open_peer_port)
         runtime.background.space.actions.on_action = self._count_action
@@ -352,7 +376,7 @@ class Process:
     def _open_peer_port(self) -> None:
         machine, runtime = self.machine, self.runtime
         self.peers = peers = PeerPort(self.peer_api, self.member, self.world.log)
-        runtime.connect(self, Sender(self), peers)
+        runtime.connect(self, CheckedSender(self), peers)
         self.api = runtime.api
 
         async def start() -> None:
@@ -368,6 +392,10 @@ class Process:
     def alive(self) -> bool:
         """Whether the process has not crashed."""
         return self.loop.is_alive
+
+    def propose(self, kind: str, request: Message, done: Callable[[Result], None] = lambda _: None) -> None:
+        """Propose a request as the user root."""
+        self.member.propose(kind, request.SerializeToString(), done, self.member.state.auth.root)
 
     def _read_index(self, context: bytes) -> None:
         self.world.raft_checker.read_requested(context)
@@ -463,7 +491,7 @@ class Process:
     def _failed(self, error: Exception) -> None:
         """Handle a member's failure. Only a full disk or removal from the cluster is expected."""
         if isinstance(error, PermanentlyRemoved):
-            self.world.clock.later(0.0, lambda _: self.machine.removed())
+            self.world.clock.later(0.0, lambda _: self.machine.remove())
         elif self._is_log_lost:
             self.world.clock.later(0.0, lambda _: self.machine.give_up())
         else:

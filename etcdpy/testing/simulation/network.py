@@ -90,7 +90,7 @@ class SimNetwork:
         resets: fraction of writes that reset their connection.
         half_open: fraction of resets that only one end notices.
         late: fraction of resets after which the last bytes arrive much later.
-        repeat: fraction of Raft messages that the sender duplicates (`peers.Sender`).
+        repeat: fraction of Raft messages that the sender duplicates (`peers.CheckedSender`).
         held: the sockets whose incoming bytes are held until a cut ends.
     """
 

@@ -34,25 +34,19 @@ PATIENCE_S = 2.0
 
 
 class Operator:
-    """Base class for an operator that acts at random intervals, on any running member.
+    """Base class for an operator that acts at random intervals, on any running member."""
 
-    Args:
-        choose_process: returns a running member, or None.
-    """
-
-    def __init__(self, world: World, choose_process: Callable[[], Process | None], pause_s: float) -> None:
+    def __init__(self, world: World, pause_s: float) -> None:
         self._world = world
         self._rng = world.rng
-        self._choose_process = choose_process
         self._pause_s = pause_s
-        self.stopped = False
 
     def start(self) -> None:
         """Schedule the next action."""
         self._world.clock.later(2 * self._pause_s * self._rng.random(), self._act)
 
     def _act(self, _: object) -> None:
-        process = self._choose_process()
+        process = self._world.choose_process()
         if process is not None:
             self.act(process)
             process.run_pending()
@@ -77,25 +71,22 @@ class MembershipOperator(Operator):
 
     Args:
         add_machine: starts a member that has newly appeared in the member list.
-        size: the size of the cluster between replacements.
         makes_changes: whether to change the membership, or only to start added members.
     """
 
     def __init__(
         self,
         world: World,
-        choose_process: Callable[[], Process | None],
         pause_s: float,
         add_machine: Callable[[pb.Member, list[pb.Member]], None],
-        size: int,
         makes_changes: bool,
     ) -> None:
-        super().__init__(world, choose_process, pause_s)
+        super().__init__(world, pause_s)
         self._add_machine = add_machine
-        self._size = size
+        self._size = len(world.machines)  # between replacements
         self._known = set(world.machines)
         self._added = 0
-        self.stopped = not makes_changes
+        self._makes_changes = makes_changes
 
     def act(self, process: Process) -> None:
         """Start any newly added members, then make the next membership change."""
@@ -104,30 +95,25 @@ class MembershipOperator(Operator):
             if member.ID not in self._known:
                 self._known.add(member.ID)
                 self._add_machine(member, members)
-        if self.stopped:
+        if self._world.is_healed or not self._makes_changes:
             return
         learner_id = next((member.ID for member in members if member.isLearner), 0)
+        change = process.api.change_members
         if learner_id:
-            request, event = pb.MemberPromoteRequest(ID=learner_id), "learner promoted"
-            process.api.change_members(request, self._counting(event))
+            change(pb.MemberPromoteRequest(ID=learner_id), self._counting("learner promoted"))
         elif len(members) > self._size:
-            removed = self._rng.choice(members)
-            process.api.change_members(
-                pb.MemberRemoveRequest(ID=removed.ID), self._counting("member removed")
-            )
+            change(pb.MemberRemoveRequest(ID=self._rng.choice(members).ID), self._counting("member removed"))
         else:
             self._added += 1
             url = f"http://10.0.1.{self._added}:2380"
-            process.api.change_members(
-                pb.MemberAddRequest(peerURLs=[url], isLearner=True), self._counting("learner added")
-            )
+            change(pb.MemberAddRequest(peerURLs=[url], isLearner=True), self._counting("learner added"))
 
 
 class HistoryOperator(Operator):
     """Compacts, defragments, and compares the hashes of the members."""
 
-    def __init__(self, world: World, choose_process: Callable[[], Process | None], pause_s: float) -> None:
-        super().__init__(world, choose_process, pause_s)
+    def __init__(self, world: World, pause_s: float) -> None:
+        super().__init__(world, pause_s)
         self._hashes: dict[tuple[int, int], int] = {}
 
     def act(self, process: Process) -> None:
@@ -135,9 +121,9 @@ class HistoryOperator(Operator):
         draw = self._rng.random()
         if draw < 0.3:
             self.hash(process)
-        elif draw < 0.5 and not self.stopped:
+        elif draw < 0.5 and not self._world.is_healed:
             process.api.defragment(self._counting("defragmentation"))
-        elif not self.stopped:
+        elif not self._world.is_healed:
             self._compact(process)
 
     def _compact(self, process: Process) -> None:
@@ -147,12 +133,7 @@ class HistoryOperator(Operator):
             return
         revision = self._rng.randint(first, store.revision)
         request = pb.CompactionRequest(revision=revision, physical=self._rng.random() < 0.5)
-        process.member.propose(
-            "compaction",
-            request.SerializeToString(),
-            self._counting("compaction"),
-            process.member.state.auth.root,
-        )
+        process.propose("compaction", request, self._counting("compaction"))
 
     def hash(self, process: Process) -> None:
         """Compute HashKV at a random revision and compare it with the other members' hashes."""
@@ -192,8 +173,8 @@ class AuthOperator(Operator):
     accepts a write once the revocation of the permission has been acknowledged.
     """
 
-    def __init__(self, world: World, choose_process: Callable[[], Process | None], pause_s: float) -> None:
-        super().__init__(world, choose_process, pause_s)
+    def __init__(self, world: World, pause_s: float) -> None:
+        super().__init__(world, pause_s)
         self._script = self._write_script()
         self._request = next(self._script)
         self._calls = 0
@@ -228,7 +209,7 @@ class AuthOperator(Operator):
 
     def act(self, process: Process) -> None:
         """Write as the user `ann`, or make the next auth change."""
-        if self.stopped:
+        if self._world.is_healed:
             return
         if process.member.state.auth.is_enabled and self._rng.random() < 0.6:
             self._write(process)
@@ -253,7 +234,7 @@ class AuthOperator(Operator):
                 self._world.events["auth change"] += 1
                 self._request = next(self._script)
 
-        process.member.propose(kind, request.SerializeToString(), done, process.member.state.auth.root)
+        process.propose(kind, request, done)
 
     def _write(self, process: Process) -> None:
         try:

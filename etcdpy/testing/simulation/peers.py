@@ -34,7 +34,7 @@ REPEAT_S_MAX = 0.5
 _SENT_ONCE = (MessageType.PROP, MessageType.SNAP)
 
 
-class Sender:
+class CheckedSender:
     """Wraps the production `Transport` to check votes and to duplicate some messages.
 
     Raft must tolerate duplicates of every message except proposals. etcd 3.5.1 really does duplicate read

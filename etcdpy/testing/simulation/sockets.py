@@ -21,7 +21,7 @@ KERNEL_BYTES = 4096
 SPLIT_SHARE = 0.03
 
 
-class End(Enum):
+class StreamEnd(Enum):
     """A marker for the end of a connection's stream: an orderly close or a reset."""
 
     CLOSE = 1
@@ -50,7 +50,7 @@ class SimSocket(asyncio.Transport):
         self.is_dialler = is_dialler
         self.is_severed = False
         # Data in flight to this end, as (arrival time, content, send time).
-        self._incoming: deque[tuple[float, bytes | End, float]] = deque()
+        self._incoming: deque[tuple[float, bytes | StreamEnd, float]] = deque()
         self._is_scheduled = self._is_closed = self._is_writing_paused = self._has_keepalive = False
         self._is_reading = True
         self._unacknowledged_bytes = 0
@@ -102,18 +102,18 @@ class SimSocket(asyncio.Transport):
             ends.remove(unaware)
             unaware._probe_later()
         for end in ends:
-            end._expect(End.RESET)
+            end._expect(StreamEnd.RESET)
 
     def _probe_later(self) -> None:
         """Schedule the keepalive probe that reveals the loss of the other end, if keepalive is enabled."""
         if self._has_keepalive:
-            self._network.clock.later(KEEPALIVE["TCP_KEEPIDLE"], lambda _: self._expect(End.RESET))
+            self._network.clock.later(KEEPALIVE["TCP_KEEPIDLE"], lambda _: self._expect(StreamEnd.RESET))
 
     def write_eof(self) -> None:
         """Close the sending direction."""
         if not self.is_severed:
             self.is_severed = True
-            self.peer._expect(End.CLOSE)
+            self.peer._expect(StreamEnd.CLOSE)
 
     def get_write_buffer_size(self) -> int:
         """Return the number of unacknowledged bytes that do not fit in the kernel's send buffer."""
@@ -131,7 +131,7 @@ class SimSocket(asyncio.Transport):
 
     # Receiving.
 
-    def _expect(self, content: bytes | End, late_s: float = 0.0, *, may_join: bool = True) -> None:
+    def _expect(self, content: bytes | StreamEnd, late_s: float = 0.0, *, may_join: bool = True) -> None:
         """Queue data or an end marker for delivery to this end. Simultaneous writes are coalesced."""
         incoming, now = self._incoming, self._network.clock.now
         if incoming and may_join and not late_s:
@@ -176,14 +176,14 @@ class SimSocket(asyncio.Transport):
         self._is_scheduled = False
         if has_bytes and self.host.has_power and not self.peer.is_severed:
             self.peer.is_severed = True
-            self.peer._expect(End.RESET)
+            self.peer._expect(StreamEnd.RESET)
 
-    def _receive(self, content: bytes | End) -> None:
+    def _receive(self, content: bytes | StreamEnd) -> None:
         protocol = self.open()
         if isinstance(content, bytes):
             self.peer._acknowledge(len(content))
             protocol.data_received(content)
-        elif content is End.RESET:
+        elif content is StreamEnd.RESET:
             self._lose(ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
         elif not protocol.eof_received():
             self.close()

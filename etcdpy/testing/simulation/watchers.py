@@ -14,14 +14,9 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.testing.simulation.checkers import Violation
 
 if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
     from etcdpy.state.mvcc.watch_events import EncodedEvents
     from etcdpy.state.mvcc.watcher import Watcher
-    from etcdpy.testing.simulation.checkers import StoreChecker
-    from etcdpy.testing.simulation.clock import SimClock
-    from etcdpy.testing.simulation.machine import Process
+    from etcdpy.testing.simulation.machine import Process, World
 
 FIRST_REVISION = 2
 ALL_KEYS = b"\0"
@@ -32,22 +27,11 @@ class WatchClient:
     """A client that watches all keys. Implements `WatchSink`.
 
     Args:
-        choose_process: returns a running member, or None.
         refusals: fraction of deliveries that the client rejects, simulating a full buffer.
     """
 
-    def __init__(
-        self,
-        clock: SimClock,
-        rng: random.Random,
-        stores: StoreChecker,
-        choose_process: Callable[[], Process | None],
-        refusals: float,
-    ) -> None:
-        self._clock = clock
-        self._rng = rng
-        self._stores = stores
-        self._choose_process = choose_process
+    def __init__(self, world: World, refusals: float) -> None:
+        self._world, self._clock, self._rng, self._stores = world, world.clock, world.rng, world.store_checker
         self._refusals = refusals
         self._process: Process | None = None
         self._watcher: Watcher | None = None
@@ -67,7 +51,7 @@ class WatchClient:
         self._clock.later(0.1 + 0.5 * self._rng.random(), self.check_member)
 
     def _begin(self) -> None:
-        self._process, self._watcher = self._choose_process(), None
+        self._process, self._watcher = self._rng.choice(list(self._world.machines.values())).process, None
         if self._process is not None:
             hub = self._process.member.state.hub
             self._watcher = hub.watch(ALL_KEYS, ALL_KEYS, self.last_revision + 1, watch_id=1, sink=self)
