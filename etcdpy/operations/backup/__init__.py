@@ -18,7 +18,14 @@ Invariants:
 - A restore gives the requested moment or fails. It never falls back to an earlier moment.
 - A failing store never blocks or stops a member. Store calls block, so a member runs them in threads.
 
-Read `format` first (the data model), then `archive` (reads and writes single files). For restores, continue
-with `catalog` (chooses the files) and `replay`; for the member's side, with `archiver.archiver`. `store` is
-the interface to directories and object stores.
+    format, names    the data model and the file names; read `format` first. `documents` encodes it as JSON
+    archive          reads and writes single files, with `packing` (zstd) and `encryption` (age)
+    store            the interface of `directory_store`, `object_store` (S3, GCS, Azure) and `memory_store`
+    location         parses the archive's URL
+    catalog          lists what is restorable, and chooses the files for one of the `moments`
+    replay           restores a moment: `bases` opens a base in a `workspace`, `applying` applies the log
+    verification     checks a whole timeline, with `comparison` of states
+    newest_accounts  the users and roles that a restore reverts
+    retention        prunes old files
+    archiver/        the member's side: uploads segments and bases
 """

@@ -1,7 +1,10 @@
 """A Python interface to iptables, and network fault injection between cluster members. Requires root.
 
-A `Firewall` manages one table: its chains and their `Rule`s. A `Partition` uses such rules to drop or delay
-packets between hosts, in one direction or in both.
+    partition  `Partition` drops or delays packets between hosts, in one direction or in both
+    table      `Firewall` manages one table: its chains and their rules
+    rule       converts a `Rule` to iptables arguments, and parses listings
+    program    runs iptables, and handles its versions, its lock and its errors
+    delay      delays packets in a helper process, `delay_program`
 
 Members on the same machine share an address, so a firewall cannot distinguish them.
 `etcdpy.testing.namespaces` gives each member its own network namespace. See `docs/program/network-faults.md`.
