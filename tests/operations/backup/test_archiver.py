@@ -127,6 +127,18 @@ def test_a_member_that_is_cut_off_does_not_claim_that_all_is_archived():
     assert_complete(cluster)
 
 
+def test_a_member_that_has_stopped_does_not_continue_its_round():
+    cluster = ArchivedCluster(1).start()
+    cluster.settle()
+    (machine,) = cluster.machines
+    segments = len(cluster.timeline().segments)
+    cluster.backups.stores[machine.id].after = lambda *_: machine.process.member.stop()
+    cluster.propose("put", pb.PutRequest(key=b"key"))
+    cluster.run_for(10.0)
+    assert machine.process.member.is_stopped
+    assert len(cluster.timeline().segments) == segments
+
+
 def test_two_uploaders_write_no_overlapping_segments():
     """Each member's requests are so slow that the others take over meanwhile."""
     cluster = ArchivedCluster().start()

@@ -178,6 +178,7 @@ def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatc
         async with running(tmp_path, joins_jobs=False) as (server, client):
             assert [await put(client) for _ in range(3)] == [2, 3, 4]
             assert server.backup.archiver.unarchived_age_s > 0
+        assert not [one for one in asyncio.all_tasks() if "Archiver" in one.get_coro().__qualname__]
 
     try:
         asyncio.run(run())
@@ -215,6 +216,17 @@ def test_a_bug_in_the_archiver_ends_only_the_backup(tmp_path, monkeypatch, metho
             await wait_until(lambda: archiver.report.failures or server.failed.done())
             assert await put(client) == 3
             assert archiver.unarchived_age_s > 0
+
+    asyncio.run(run())
+
+
+def test_a_bug_in_reading_a_base_ends_only_the_backup(tmp_path, monkeypatch):
+    monkeypatch.setattr(bases, "STEP_BYTES", None)
+
+    async def run():
+        async with running(tmp_path) as (server, client):
+            await wait_until(lambda: server.backup.archiver.report.failures or server.failed.done())
+            assert await put(client) == 2
 
     asyncio.run(run())
 

@@ -4,7 +4,7 @@ Members do not coordinate. When a member's oldest change is due, it reads the en
 what is still missing. A change is due after one interval on the member that wrote the last segment, and
 slightly later on the other members, starting with the leader. Another member therefore takes over if the
 uploader crashes, lags or cannot reach the store. Segments are created conditionally: if two members upload at
-once, the loser continues after the winner's segment.
+once, the loser continues after the winner's segment. `lifecycle` has the table of the archiver's states.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from etcdpy.operations.backup.archiver.audit import Audit
 from etcdpy.operations.backup.archiver.backlog import Backlog, NotReady
 from etcdpy.operations.backup.archiver.bases import Bases
 from etcdpy.operations.backup.archiver.entries import last_account_change, without_logins
+from etcdpy.operations.backup.archiver.freshness import UNCONFIRMED_S_MAX, Freshness
+from etcdpy.operations.backup.archiver.lifecycle import Lifecycle, Phase
 from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.backup.archiver.report import Report
 from etcdpy.operations.backup.archiver.survey import End, Survey, look
-from etcdpy.operations.backup.archiver.tasks import Guard, Task, in_thread
 from etcdpy.operations.backup.archiver.timelines import ClaimPending, Timelines
 from etcdpy.operations.backup.archiver.upkeep import Upkeep
 from etcdpy.operations.backup.archiver.wall_clock import WallClock
@@ -53,13 +54,6 @@ PATIENCE = 2
 # A member also takes over when its backlog fills this fraction of the memory limit, because reading entries
 # back from disk is slower.
 TAKEOVER_SHARE = 0.75
-# If the process is paused for longer than this, marks are approximate until the member has caught up.
-PAUSE_S = 1.0
-# A partitioned or lagging member sees nothing to archive. It therefore confirms at this interval, with a
-# linearizable read, that it has all changes. After `UNCONFIRMED_S_MAX` without success, it reports a lagging
-# backup.
-CONFIRM_S = 10.0
-UNCONFIRMED_S_MAX = 30.0
 
 
 class Archiver:
@@ -67,7 +61,6 @@ class Archiver:
 
     Attributes:
         survey: the last known state of this member's timeline; None until the timeline is found.
-        is_uploader: no other member has written a segment since this member's last attempt.
     """
 
     def __init__(self, environment: Environment) -> None:
@@ -77,57 +70,63 @@ class Archiver:
         self.report = Report(environment)
         self._timelines = Timelines(environment, self.backlog, self.report)
         self._bases = Bases(environment, self.backlog)
-        self._guard = Guard(self._give_up)
+        self._lifecycle = lifecycle = Lifecycle(self._give_up)
         self._upkeep = Upkeep(
-            environment, self._bases, self.backlog.notes, self.report, self._guard, self._base_made
+            environment, self._bases, self.backlog.notes, self.report, lifecycle, self._base_made
         )
-        self._audit = Audit(environment, self.report, self._guard)
+        self._audit = Audit(environment, self.report, lifecycle)
         self._wall_clock = WallClock(environment.platform)
-        self._claims_task = Task(member, self._guard)
-        self._task = Task(member, self._guard)
+        self._freshness = Freshness(member, self.backlog, lifecycle)
         self.survey: Survey | None = None
-        self.is_uploader = False
-        self._has_begun = self._is_new_leader = self._is_confirming = False
-        self._leader_found_at: float | None = None
-        self._started_at = self._ticked_at = self._advanced_at = self._confirmed_at = member.clock()
+        self._started_at = self._advanced_at = member.clock()
         self._retry_at = self._search_at = self._list_at = self._listed_at = self._uploaded_at = -math.inf
         self._looked_bytes = 0
         self._lacking: tuple[int, float] | None = None  # index after which entries are missing; since when
         self._finishing: tuple[int, Callable[[], None]] | None = None
 
+    @property
+    def is_uploader(self) -> bool:
+        """Whether no other member has written a segment since this member's last attempt."""
+        return self._lifecycle.phase is Phase.UPLOADING
+
     def entries_applied(self) -> None:
-        self._guard.run(self.backlog.note_applied)
-        if not self._has_begun:
-            self._guard.run(self._maybe_begin)
+        self._lifecycle.guard(self.backlog.note_applied)
+        if self._lifecycle.phase is Phase.WAITING:
+            self._lifecycle.guard(self._maybe_begin)
 
     def log_compacting(self) -> None:
-        self._guard.run(self.backlog.add_applied)
+        self._lifecycle.guard(self.backlog.add_applied)
 
     def tick(self, now: float) -> None:
-        self._guard.run(partial(self._tick, now))
-        if self._guard.error is not None:
-            self.report.gave_up(self._guard.error)
+        self._lifecycle.guard(partial(self._tick, now))
+        if self._lifecycle.error is not None:
+            self.report.gave_up(self._lifecycle.error)
             self._upkeep.refuse_requests(
                 BackupError("the backup has failed; restart this member to continue it")
             )
 
     def _tick(self, now: float) -> None:
-        self._watch_leader(now)
+        self._freshness.tick(now)
         if self._wall_clock.tick():
             # Propose an entry, so that a new segment records the clock step.
             self._environment.publishing.propose(lambda _: None)
         self.backlog.tick()
         self._maybe_begin()
         self.report.tick(self.unarchived_age_s, lacks_recipient=self.lacks_recipient)
-        if self._has_begun and not self._task.is_running and now >= max(self._retry_at, self._due_at()):
-            self._task.start(self._run_round())
-        if now >= self._timelines.release_at and not self._claims_task.is_running:
-            self._claims_task.start(self._timelines.release_claims())
+        if self._lifecycle.is_active:
+            self._start_due_tasks(now)
+        self._maybe_end_finishing()
+
+    def _start_due_tasks(self, now: float) -> None:
+        lifecycle = self._lifecycle
+        if not lifecycle.is_running("round") and now >= max(self._retry_at, self._due_at()):
+            lifecycle.start("round", self._run_round())
+        if now >= self._timelines.release_at and not lifecycle.is_running("claims"):
+            lifecycle.start("claims", self._timelines.release_claims())
         if self.survey is not None and self._finishing is None:
             self._audit.tick(self.survey)
             if self.is_uploader:
                 self._upkeep.tick(self.survey, self.backlog.last_index, self._audit.replaceable)
-        self._maybe_end_finishing()
 
     def make_base(self, done: BaseCallback) -> None:
         """Store a base with all acknowledged writes. Call `done` with its manifest or an error."""
@@ -150,26 +149,27 @@ class Archiver:
 
     def finish(self, done: Callable[[], None]) -> None:
         """Upload all changes so far. Call `done` on success or failure; a hung upload never calls it."""
-        self._guard.run(partial(self._finish, done))
-        if self._guard.error is not None:
+        self._lifecycle.guard(partial(self._finish, done))
+        if self._lifecycle.error is not None:
             done()
 
     def _finish(self, done: Callable[[], None]) -> None:
         self.backlog.add_applied()
         self._finishing, self._retry_at = (self.backlog.last_index, done), -math.inf
-        if self._has_begun and not self._task.is_running and self.backlog.oldest_change() is not None:
-            self._task.start(self._run_round())
+        is_idle = self._lifecycle.is_active and not self._lifecycle.is_running("round")
+        if is_idle and self.backlog.oldest_change() is not None:
+            self._lifecycle.start("round", self._run_round())
         self._maybe_end_finishing()
 
     def close(self, done: Callable[[], None] = lambda: None) -> None:
-        """Cancel the base upload in progress, if any. Call `done` once its parts are removed."""
+        """Cancel all tasks. Call `done` once the parts of an unfinished base are removed."""
+        self._lifecycle.advance("closed or failed")
         self._bases.close(done)
 
     def _give_up(self, error: Exception) -> None:
         """Stop archiving on this member after an unexpected exception. The other members continue."""
         if self._environment.raises_bugs:
             raise error
-        self.is_uploader = False
         self._member.fail_if_damaged(error)
         self._environment.storage.hold_entries(0)
         self.close()
@@ -181,13 +181,13 @@ class Archiver:
         since = min(now if since is None else since, self._audit.damaged_at)
         if self.survey is None or self.survey.base is None:
             since = min(since, self._started_at)
-        if now - self._confirmed_at > UNCONFIRMED_S_MAX or self._guard.error is not None:
-            since = min(since, self._confirmed_at)
+        if now - self._freshness.confirmed_at > UNCONFIRMED_S_MAX or self._lifecycle.error is not None:
+            since = min(since, self._freshness.confirmed_at)
         return now - since
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""
-        self._guard.run(self.backlog.add_applied)
+        self._lifecycle.guard(self.backlog.add_applied)
         survey, index, revision, base_ns = self.survey, 0, 0, 0
         is_damaged = self._audit.damage is not None
         if survey is not None and survey.base is not None and not is_damaged:
@@ -242,34 +242,10 @@ class Archiver:
         if self.is_uploader:
             return self._uploaded_at + interval_s
         if member.is_leader:
-            return since + interval_s * (NEW_LEADER_AGE if self._is_new_leader else LEADER_AGE)
+            return since + interval_s * (NEW_LEADER_AGE if self._freshness.is_new_leader else LEADER_AGE)
         ids = [one.id for one in member.state.membership.members if one.id != member.leader_id]
         rank = sum(one < member.member_id for one in ids)
         return since + interval_s * MEMBER_AGES[min(rank, len(MEMBER_AGES) - 1)]
-
-    def _watch_leader(self, now: float) -> None:
-        """Detect a leader change, and other reasons why this member may be applying old entries."""
-        member, backlog = self._member, self.backlog
-        is_paused = now - self._ticked_at > PAUSE_S + member.config.heartbeat_interval_ms / 1000
-        self._ticked_at = now
-        if member.leader_found_at != self._leader_found_at:
-            self._leader_found_at, self._is_new_leader = member.leader_found_at, member.is_leader
-            backlog.is_catching_up = True
-        if is_paused or not member.leader_id or now - self._confirmed_at > UNCONFIRMED_S_MAX:
-            backlog.is_catching_up = True
-        self._confirm_caught_up(now)
-
-    def _confirm_caught_up(self, now: float) -> None:
-        def confirmed(error: Exception | None) -> None:
-            self._is_confirming = False
-            if error is None and not self._member.is_stopped:
-                self._guard.run(self.backlog.add_applied)
-                self.backlog.is_catching_up, self._confirmed_at = False, now
-
-        is_due = self.backlog.is_catching_up or now - self._confirmed_at >= CONFIRM_S
-        if is_due and self._member.leader_id and not self._is_confirming:
-            self._is_confirming = True
-            self._member.confirm_read(confirmed)
 
     def _maybe_end_finishing(self, *, has_failed: bool = False) -> None:
         if self._finishing is None:
@@ -279,7 +255,7 @@ class Archiver:
         has_base = self.survey is not None and (
             self.survey.base is not None or not self._upkeep.is_making_base
         )
-        if has_failed or not self._has_begun or (is_archived and has_base):
+        if has_failed or not self._lifecycle.is_active or (is_archived and has_base):
             self._finishing, self._retry_at = None, math.inf
             done()
 
@@ -290,13 +266,13 @@ class Archiver:
 
         No other history contains that entry, so it identifies a new timeline.
         """
-        if not self._has_begun and self._environment.publishing.is_published:
-            self._has_begun = True
+        if self._lifecycle.phase is Phase.WAITING and self._environment.publishing.is_published:
+            self._lifecycle.advance("published")
             self.backlog.add_applied()
-            self._task.start(self._begin())
+            self._lifecycle.start("round", self._begin())
+            self._freshness.tick(self._member.clock())
 
     async def _begin(self) -> None:
-        self._watch_leader(self._member.clock())
         if self.backlog.notes.place is None:
             await self._bases.copy_if_small()
         await self._run_round()
@@ -330,10 +306,11 @@ class Archiver:
             survey = await self._look(lists=True)  # the uploader may have continued after a gap
         is_late = clock() - self._advanced_at > PATIENCE * self._environment.interval_s
         is_due = clock() >= self._upload_at()
-        self._is_new_leader &= not is_due
-        self.is_uploader |= is_due or (survey.base is None and is_late)
+        self._freshness.is_new_leader &= not is_due
+        if is_due or (survey.base is None and is_late):
+            self._lifecycle.advance("upload is due")
         if self.is_uploader and survey.is_encrypted and not self._environment.archive.recipients:
-            self.is_uploader = False
+            self._lifecycle.advance("cannot encrypt")
             self._environment.check_encryption(survey)
         await self._timelines.probe()
         damage = self._audit.replaceable
@@ -357,14 +334,11 @@ class Archiver:
         environment, now, before = self._environment, self._member.clock(), self.survey
         found = None
         if before is not None:
-            found = await in_thread(
-                environment.worker, partial(look, environment.archive, before, lists=lists)
-            )
+            found = await environment.in_thread(look, environment.archive, before, lists=lists)
             if found is not None and not await self._timelines.is_own(found, before):
                 found = None
             if found is None:
-                self.report.lost_timeline(before.timeline)
-                self._leave_timeline()
+                self._leave_timeline(before.timeline)
         if found is None or now >= self._search_at:
             found, lists = await self._timelines.find(self.survey, self._bases.copied_end), True
             self._search_at = now + environment.limits.check_s
@@ -377,8 +351,10 @@ class Archiver:
             self._list_at = now + environment.interval_s * (LIST_EVERY if self.survey.base else RETRY)
         return self.survey
 
-    def _leave_timeline(self) -> None:
-        self.survey, self.is_uploader, self._started_at = None, False, self._member.clock()
+    def _leave_timeline(self, timeline: Timeline) -> None:
+        self.report.lost_timeline(timeline)
+        self._lifecycle.advance("lost the timeline")
+        self.survey, self._started_at = None, self._member.clock()
         self._bases.drop_copy()
         self._audit.reset()
 
@@ -386,15 +362,17 @@ class Archiver:
         """Record the new state of the timeline. A member that has extended it becomes the uploader."""
         before, timeline, now = self.survey, found.timeline, self._member.clock()
         if before is None or before.timeline != timeline:
-            self.is_uploader = timeline == self._timelines.created
+            is_new = timeline == self._timelines.created
+            self._lifecycle.advance("created a timeline" if is_new else "found a timeline")
             self._advanced_at = now
             self._audit.reset()
-            self.report.found_timeline(found, is_new=self.is_uploader)
+            self.report.found_timeline(found, is_new=is_new)
         else:
             end = max(before.end, found.end, key=lambda one: one.index)
             found = replace(found, end=end)
             if end.index > before.end.index and not is_own_work:
-                self.is_uploader, self._is_new_leader, self._advanced_at = False, False, now
+                self._lifecycle.advance("a peer has uploaded")
+                self._freshness.is_new_leader, self._advanced_at = False, now
         notes, base_index = self.backlog.notes, 0 if found.base is None else found.base.index
         notes.inherit_retention(found.retention_s)
         if notes.place and notes.place.is_in(timeline) and base_index < notes.base_index and not is_own_work:
@@ -427,12 +405,12 @@ class Archiver:
             raise NotReady from error
 
         periods, retention_s = self._wall_clock.uncertain_times, self.backlog.notes.retention_s
-        job = partial(_write_segment, environment, before, entries, marks, periods, retention_s)
-        header, damage = await in_thread(environment.worker, job)
+        header, damage = await environment.in_thread(
+            _write_segment, environment, before, entries, marks, periods, retention_s
+        )
         end = End.of_segment(header)
         if not await self._timelines.is_own(Survey(before.timeline, end), before):
-            self.report.lost_timeline(before.timeline)
-            self._leave_timeline()
+            self._leave_timeline(before.timeline)
             return
         # The store may have kept another member's segment instead. Its times differ even if its entries are
         # equal.

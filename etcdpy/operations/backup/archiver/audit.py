@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import math
-from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.archiver.checks import Checks
-from etcdpy.operations.backup.archiver.tasks import Task, in_thread
 from etcdpy.operations.backup.errors import BackupError
 
 if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.environment import Environment
+    from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
     from etcdpy.operations.backup.archiver.report import Report
     from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.archiver.tasks import Guard
     from etcdpy.operations.backup.format import Damage
 
 # A check that failed to reach the store is retried after this fraction of the check interval.
@@ -29,11 +27,11 @@ class Audit:
         damaged_at: when the damage was found, on the member's clock.
     """
 
-    def __init__(self, environment: Environment, report: Report, guard: Guard) -> None:
+    def __init__(self, environment: Environment, report: Report, lifecycle: Lifecycle) -> None:
         self._environment = environment
-        self._member = member = environment.member
+        self._member = environment.member
         self._report = report
-        self._task = Task(member, guard)
+        self._lifecycle = lifecycle
         self.reset()
 
     def reset(self) -> None:
@@ -55,10 +53,11 @@ class Audit:
         return None if self._is_lasting else self.damage
 
     def tick(self, survey: Survey) -> None:
-        if survey.base is None or self.replaceable is not None or self._task.is_running:
+        if survey.base is None or self.replaceable is not None or self._lifecycle.is_running("check"):
             return
         if self._member.clock() >= self._due_at:
-            self._task.start(self._check(survey))
+            self._due_at = self._member.clock() + self._environment.limits.check_s
+            self._lifecycle.start("check", self._check(self._checks, survey))
 
     def add(self, damage: Damage) -> None:
         """Record a damaged file."""
@@ -76,11 +75,10 @@ class Audit:
             self._is_lasting = True
             self._report.damage_lasts(self.damage)
 
-    async def _check(self, survey: Survey) -> None:
-        checks, check_s = self._checks, self._environment.limits.check_s
-        self._due_at = self._member.clock() + check_s
+    async def _check(self, checks: Checks, survey: Survey) -> None:
+        check_s = self._environment.limits.check_s
         try:
-            damage = await in_thread(self._environment.worker, partial(checks.run, survey))
+            damage = await self._environment.in_thread(checks.run, survey)
         except BackupError as error:
             self._due_at = min(self._due_at, self._member.clock() + RETRY_SHARE * check_s)
             self._report.failed("check the archive", error)

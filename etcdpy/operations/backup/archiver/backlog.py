@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
 from etcdpy.operations.backup.archiver.notes import Notes
-from etcdpy.operations.backup.archiver.tasks import in_thread
 from etcdpy.operations.backup.format import Anchor, Mark
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.runtime import NS_PER_S
@@ -270,7 +269,7 @@ class Backlog:
                     raise EntryUnavailable(f"the entries from {low} on were applied without a backup")
             return list(map(raft_codec.decode_entry, encoded))
 
-        return await in_thread(self._environment.worker, read)
+        return await self._environment.in_thread(read)
 
     def _drop_batch(self) -> None:
         batch = self._batches.popleft()

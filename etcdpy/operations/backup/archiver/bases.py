@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.survey import End
-from etcdpy.operations.backup.archiver.tasks import Callback, in_thread
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import BaseState
 from etcdpy.server.errors import ServerError
@@ -92,9 +91,10 @@ class Bases:
         self._backlog = backlog
         self._copy: tuple[BaseReader, bytes, BaseState] | None = None
         self._upload: _Upload | None = None
-        self._step: Callable[[], None] | None = None
+        # The piece that a task waits for: its source, the parts read so far, and the callback of `wait`.
+        self._piece: tuple[BaseReader, list[bytes], Callable[[bytes, Exception | None], None]] | None = None
         self._job = environment.member.scheduler.job(
-            "backup", self._run_step, lambda: int(bool(self._upload))
+            "backup", self._read_step, lambda: int(bool(self._upload))
         )
 
     @property
@@ -136,8 +136,7 @@ class Bases:
         environment, timeline = self._environment, survey.timeline
         if is_fresh:
             self.drop_copy()
-            await Callback(self._commit_entry)
-            await Callback(self._next_step)  # the batch with the new entry is still being applied
+            await environment.wait(self._commit_entry)  # resumes after the entry's whole batch is applied
         if self._copy is not None and gap is None and self._copy[2].index == timeline.start_index:
             reader: BaseReader = _Copy(*self._copy[:2])
             state = self._copy[2]
@@ -151,8 +150,8 @@ class Bases:
         self._upload = upload = _Upload(begin, environment.check_room)
         try:
             while piece := await self._read(reader):
-                await in_thread(environment.worker, partial(upload.write, piece))
-            manifest = await in_thread(environment.worker, partial(upload.finish, reader.head.data))
+                await environment.in_thread(upload.write, piece)
+            manifest = await environment.in_thread(upload.finish, reader.head.data)
         except BackupError:
             reader.close()
             self.close()
@@ -179,7 +178,7 @@ class Bases:
         environment, backlog = self._environment, self._backlog
         anchor, asked_ns = backlog.anchor(), environment.platform.unix_ns()
         try:
-            reader = await Callback(environment.open_snapshot)
+            reader = await environment.wait(environment.open_snapshot)
         except (ServerError, BackendError, OSError) as error:
             raise BackupError(f"cannot open a snapshot for a base: {error!r}") from error
         backlog.add_applied()
@@ -195,21 +194,28 @@ class Bases:
 
     async def _read(self, reader: BaseReader) -> bytes:
         """Return the next piece of the snapshot; empty at the end."""
-        parts: list[bytes] = []
-        while len(parts) < PIECE_STEPS and (not parts or len(parts[-1]) == STEP_BYTES):
-            await Callback(self._next_step)
-            try:
-                parts.append(reader.read(STEP_BYTES))
-            except OSError as error:
-                raise BackupError(f"cannot make a base: {error}") from error
-        return b"".join(parts)
 
-    def _next_step(self, done: Callable[[None, Exception | None], None]) -> None:
-        self._step = partial(done, None, None)
-        self._job.wake()
+        def start(done: Callable[[bytes, Exception | None], None]) -> None:
+            self._piece = reader, [], done
+            self._job.wake()
 
-    def _run_step(self) -> bool:
-        step, self._step = self._step, None
-        if step is not None:
-            step()
-        return False
+        try:
+            return await self._environment.wait(start)
+        except OSError as error:
+            raise BackupError(f"cannot make a base: {error}") from error
+
+    def _read_step(self) -> bool:
+        """Read one part of the requested piece, as a scheduler job. Return whether the piece needs more."""
+        if self._piece is None or self._environment.member.is_stopped:
+            return False
+        (reader, parts, done), self._piece = self._piece, None
+        try:
+            parts.append(reader.read(STEP_BYTES))
+        except Exception as error:  # noqa: BLE001 - raised in the waiting task; here it would end the member
+            done(b"", error)
+            return False
+        if len(parts) < PIECE_STEPS and len(parts[-1]) == STEP_BYTES:
+            self._piece = reader, parts, done
+        else:
+            done(b"".join(parts), None)
+        return self._piece is not None

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from functools import partial
+from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, cast
 
 from etcdpy import __version__
 from etcdpy.operations.backup.errors import BackupError
@@ -20,6 +22,9 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Platform, Worker
     from etcdpy.server.space.volumes import VolumeMonitor
+
+T = TypeVar("T")
+P = ParamSpec("P")
 
 MIB = 1 << 20
 
@@ -85,6 +90,31 @@ class Environment:
     @property
     def interval_s(self) -> float:
         return self.member.config.backup_interval_s
+
+    async def wait(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> T:
+        """Call `start` with a callback, and return the result or raise the error that the callback receives.
+
+        If the member has stopped meanwhile, the task is cancelled, because the member's state may be invalid.
+        """
+        # A future would keep the error, whose traceback refers to the callback: a reference cycle.
+        outcome: list[Any] = []
+        ended = asyncio.Event()
+
+        def done(result: T | None, error: Exception | None) -> None:
+            outcome.extend((result, error))
+            ended.set()
+
+        start(done)
+        await ended.wait()
+        if self.member.is_stopped:
+            raise asyncio.CancelledError
+        if outcome[1] is not None:
+            raise outcome.pop()
+        return cast("T", outcome[0])
+
+    async def in_thread(self, job: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
+        """Run a blocking job in `worker`, and `wait` for its result."""
+        return await self.wait(partial(self.worker.run, partial(job, *arguments, **options)))
 
     def check_encryption(self, survey: Survey) -> None:
         """Raise BackupError if this member would add unencrypted files to an encrypted timeline."""

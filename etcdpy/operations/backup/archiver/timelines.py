@@ -13,13 +13,11 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.backlog import NotReady
 from etcdpy.operations.backup.archiver.survey import End, Survey, find_timelines, has_encrypted_base, look
-from etcdpy.operations.backup.archiver.tasks import Callback, in_thread
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import CLAIM, Anchor, Timeline
 from etcdpy.operations.backup.store import check_conditional_creation
@@ -105,7 +103,7 @@ class Timelines:
     async def release_claims(self) -> None:
         """Delete obsolete claims. Errors are ignored: a leftover claim only delays the next timeline."""
         claims, self._claims, self.release_at = self._claims, [], math.inf
-        await in_thread(self._environment.worker, partial(_delete, self._environment.archive, claims))
+        await self._environment.in_thread(_delete, self._environment.archive, claims)
 
     async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
         """Return whether a timeline has this member's history; None if its log is too short to decide.
@@ -130,8 +128,7 @@ class Timelines:
     async def probe(self) -> None:
         """Check once that the store is writable, and that two members cannot overwrite each other's files."""
         if not self._is_probed:
-            store = self._environment.archive.store
-            await in_thread(self._environment.worker, partial(check_conditional_creation, store))
+            await self._environment.in_thread(check_conditional_creation, self._environment.archive.store)
             self._is_probed = True
 
     async def _list(self) -> Listing:
@@ -140,29 +137,28 @@ class Timelines:
         expected = [one.id for one in (self.created, self._claim) if one is not None]
         expected += [one.parent for one in self._claims] + ([place.timeline_id] if place else [])
         ids = list(filter(names.TIMELINE_ID.fullmatch, expected))
-        listing = await in_thread(
-            environment.worker, partial(find_timelines, archive, self._member.cluster_id, ids)
-        )
+        listing = await environment.in_thread(find_timelines, archive, self._member.cluster_id, ids)
         self._claims = listing.claims
         if place is not None and not any(map(place.is_in, listing.own)):
             self._report_lost(place.timeline_id)
         if not archive.recipients:
-            search = partial(has_encrypted_base, archive, listing.all)
-            self.has_seen_encryption = await in_thread(environment.worker, search)
+            self.has_seen_encryption = await environment.in_thread(has_encrypted_base, archive, listing.all)
         return listing
+
+    async def _look(self, known: Survey) -> Survey | None:
+        return await self._environment.in_thread(look, self._environment.archive, known, lists=True)
 
     async def _compare(
         self, timelines: list[Timeline], known: Survey | None
     ) -> tuple[Survey | None, list[int]]:
         """Return the first timeline of this history, and the end indexes of undecided timelines."""
-        environment, place = self._environment, self._backlog.notes.place
+        place = self._backlog.notes.place
         uncertain: list[int] = []
         for timeline in timelines:
             if self._is_left_by_force(timeline):
                 continue
             before = known if known is not None and known.timeline == timeline else None
-            job = partial(look, environment.archive, before or Survey.of_new(timeline), lists=True)
-            found = await in_thread(environment.worker, job)
+            found = await self._look(before or Survey.of_new(timeline))
             if found is None:
                 if place is not None and place.is_in(timeline):
                     self._report_lost(timeline.id)
@@ -184,7 +180,7 @@ class Timelines:
         if end.index > backlog.last_index:
             # Archived entries are committed, so after a linearizable read this member has all of its
             # cluster's.
-            await Callback(self._catch_up)
+            await self._environment.wait(self._catch_up)
             backlog.add_applied()
             if self._member.applied_index > backlog.last_index:
                 raise NotReady
@@ -269,15 +265,13 @@ class Timelines:
                 reason=CLAIM,
                 parent=timeline.id,
             )
-        await in_thread(environment.worker, partial(environment.archive.create_timeline, timeline))
+        await environment.in_thread(environment.archive.create_timeline, timeline)
 
     async def _inherit_retention(self, timelines: list[Timeline]) -> None:
         """Adopt the retention of the archive's latest timeline, which the new one succeeds."""
-        environment = self._environment
         if timelines and not self._member.config.is_set("backup-retention"):
             latest = Survey.of_new(max(timelines, key=lambda one: one.created_ns))
-            job = partial(look, environment.archive, latest, lists=True)
-            if (found := await in_thread(environment.worker, job)) is not None:
+            if (found := await self._look(latest)) is not None:
                 self._backlog.notes.inherit_retention(found.retention_s)
 
     def _new_timeline(self, listing: Listing, start: End | None) -> Timeline:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import math
-from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.backup.archiver.tasks import Task, in_thread
 from etcdpy.operations.backup.errors import BackupError, DamagedError
 from etcdpy.operations.backup.retention import Retention, prune
 from etcdpy.server.apply.alarms import CORRUPT
@@ -17,10 +15,10 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.archiver.bases import Bases
     from etcdpy.operations.backup.archiver.environment import Environment
+    from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
     from etcdpy.operations.backup.archiver.notes import Notes
     from etcdpy.operations.backup.archiver.report import Report
     from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.archiver.tasks import Guard
     from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
 
     BaseCallback = Callable[[BaseManifest | BackupError], None]
@@ -53,7 +51,7 @@ class Upkeep:
         bases: Bases,
         notes: Notes,
         report: Report,
-        guard: Guard,
+        lifecycle: Lifecycle,
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
     ) -> None:
         self._environment = environment
@@ -63,7 +61,7 @@ class Upkeep:
         self._requests: list[BaseCallback] = []
         self._report = report
         self._on_base = on_base
-        self._base_task, self._prune_task = Task(member, guard), Task(member, guard)
+        self._lifecycle = lifecycle
         self.is_closing_gap = False
         self._retry_at = self._next_base_at = self._prune_at = -math.inf
         self._retry_s = 0.0
@@ -79,7 +77,11 @@ class Upkeep:
 
     @property
     def is_making_base(self) -> bool:
-        return self._base_task.is_running
+        return self._lifecycle.is_running("base")
+
+    @property
+    def _may_start_base(self) -> bool:
+        return not self.is_making_base and self._member.clock() >= self._retry_at
 
     @property
     def has_requests(self) -> bool:
@@ -90,31 +92,25 @@ class Upkeep:
         now = self._member.clock()
         if damage is not None:
             self.repair(survey, damage)
-        elif not self._base_task.is_running and now >= self._retry_at:
-            reason = self._reason_for_base(survey, last_index)
-            if reason:
-                self._base_task.start(self._make_base(survey, reason))
-        base = survey.base
-        if (
-            base
-            and base.name != self._pruned_base
-            and not self._prune_task.is_running
-            and now >= self._prune_at
-        ):
+        elif self._may_start_base and (reason := self._reason_for_base(survey, last_index)):
+            self._lifecycle.start("base", self._make_base(survey, reason))
+        base, is_due = survey.base, now >= self._prune_at
+        if is_due and base and base.name != self._pruned_base and not self._lifecycle.is_running("prune"):
             self._prune_at = now + min(PRUNE_S, self._base_s / 4)
-            self._prune_task.start(self._prune(base))
+            self._lifecycle.start("prune", self._prune(base))
 
     def close_gap(self, survey: Survey, gap: Gap) -> bool:
         """Start a base that closes a gap. Return False if it has to wait."""
-        if self._base_task.is_running or self._member.clock() < self._retry_at:
+        if not self._may_start_base:
             return False
-        self._base_task.start(self._make_base(survey, "a gap", gap=gap))
+        self.is_closing_gap = True
+        self._lifecycle.start("base", self._make_base(survey, "a gap", gap=gap))
         return True
 
     def repair(self, survey: Survey, damage: Damage) -> None:
         """Start a base that replaces a damaged file, unless it has to wait."""
-        if not self._base_task.is_running and self._member.clock() >= self._retry_at:
-            self._base_task.start(self._make_base(survey, "a damaged file", damage=damage))
+        if self._may_start_base:
+            self._lifecycle.start("base", self._make_base(survey, "a damaged file", damage=damage))
 
     def request(self, done: BaseCallback) -> None:
         """Queue a request for a new base, on any member. `done` receives the manifest or the error."""
@@ -124,9 +120,11 @@ class Upkeep:
             self._requests.append(done)
 
     def serve_requests(self, survey: Survey, damage: Damage | None) -> None:
-        if self._requests and not self._base_task.is_running:
+        if self._requests and not self.is_making_base:
             requests, self._requests = self._requests, []
-            self._base_task.start(self._make_base(survey, "a request", damage=damage, requests=requests))
+            self._lifecycle.start(
+                "base", self._make_base(survey, "a request", damage=damage, requests=requests)
+            )
 
     def refuse_requests(self, error: BackupError) -> None:
         requests, self._requests = self._requests, []
@@ -173,7 +171,7 @@ class Upkeep:
         requests: Sequence[BaseCallback] = (),
     ) -> None:
         clock, interval_s = self._member.clock, self._environment.interval_s
-        started_at, self.is_closing_gap = clock(), gap is not None
+        started_at = clock()
         is_fresh = damage is not None or bool(requests) or self._needs_new_index
         try:
             self._environment.check_encryption(survey)
@@ -211,9 +209,10 @@ class Upkeep:
         environment, member = self._environment, self._member
         length_ns, pause_ns_max = int(self._notes.settings.retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
         retention = Retention(self._trusted_ns(), length_ns, pause_ns_max)
-        job = partial(prune, environment.archive, newest.timeline, retention, lambda: member.is_stopped)
         try:
-            files = await in_thread(environment.worker, job)
+            files = await environment.in_thread(
+                prune, environment.archive, newest.timeline, retention, lambda: member.is_stopped
+            )
         except BackupError as error:
             self._report.pruning_failed(error)
             return
