@@ -36,8 +36,6 @@ if TYPE_CHECKING:
     from etcdpy.state.auth import Tokens
     from etcdpy.storage.backend import Backend
 
-__all__ = ["NO_LIMIT", "Replayer", "apply_entries", "finish_compactions", "offline_state"]
-
 NO_LIMIT: Final = sys.maxsize
 # Flush after this many operations or this many bytes of entries, to bound memory use.
 BATCH_OPERATIONS_MAX: Final = 16_000

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.format import BaseManifest
     from etcdpy.server.state import State
 
-__all__ = ["ShowProgress", "no_progress", "opened_base", "temporary_backend", "unpacked_base"]
-
 GC_THRESHOLD: Final = 100_000
 HEAD_BYTES: Final = 32  # enough to recognise a database
 

@@ -1,6 +1,6 @@
 """Describes how two states of a cluster differ.
 
-`verify` compares the `Summary` of a replay with that of the next base. `restore` compares the `Accounts` of
+`verify` compares the summary of a replay with that of the next base. `restore` compares the `Accounts` of
 the restored moment with the newest ones, to warn of old users and passwords.
 """
 
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
     from etcdpy.server.state import State
 
-__all__ = ["Accounts", "Summary", "account_changes", "differences"]
-
 NAMES_SHOWN_MAX: Final = 10
+# The parts of a state that are equal on all members. Their names appear in the report of `verify`.
+Summary = dict[str, object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,37 +67,20 @@ def _listed(names: list[bytes]) -> str:
     return shown if len(names) <= NAMES_SHOWN_MAX else f"{shown} and {len(names) - NAMES_SHOWN_MAX} more"
 
 
-@dataclass(frozen=True, slots=True)
-class Summary:
-    """The parts of a state that are equal on all members. Their names appear in the report of `verify`."""
-
-    parts: Mapping[str, object]
-
-    @classmethod
-    def of(cls, state: State) -> Summary:
-        """Summarize a state by reading all of it. Its compactions must have finished."""
-        store = state.store
-        return cls(
-            {
-                "revision": store.revision,
-                "compacted revision": store.compact_revision,
-                "keys": run_job(store.hash_kv_job(0)).hash,
-                # Lease checkpoints are omitted, because a feature gate decides whether a member stores them.
-                "leases": [
-                    (key, StoredLease.FromString(lease).TTL)
-                    for key, lease in state.backend.items(Bucket.LEASE)
-                ],
-                "users and roles": (Accounts.of(state), state.auth.revision),
-                "alarms": set(state.alarms.active),
-                "cluster version": state.membership.cluster_version,
-                "keys of the v2 API": _v2_keys(state),
-            }
-        )
-
-
-def differences(first: Summary, second: Summary) -> list[str]:
-    """Return the names of the parts that differ."""
-    return [name for name, part in first.parts.items() if part != second.parts[name]]
+def summarize(state: State) -> Summary:
+    """Summarize a state by reading all of it. Its compactions must have finished."""
+    store, backend = state.store, state.backend
+    return {
+        "revision": store.revision,
+        "compacted revision": store.compact_revision,
+        "keys": run_job(store.hash_kv_job(0)).hash,
+        # Lease checkpoints are omitted, because a feature gate decides whether a member stores them.
+        "leases": [(key, StoredLease.FromString(lease).TTL) for key, lease in backend.items(Bucket.LEASE)],
+        "users and roles": (Accounts.of(state), state.auth.revision),
+        "alarms": set(state.alarms.active),
+        "cluster version": state.membership.cluster_version,
+        "keys of the v2 API": _v2_keys(state),
+    }
 
 
 def _v2_keys(state: State) -> dict[str, str]:

@@ -20,8 +20,6 @@ from etcdpy.operations.backup.errors import NotRestorableError, SettingError
 if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
 
-__all__ = ["Moment", "choose_files", "parse_time"]
-
 
 @dataclass(frozen=True, slots=True)
 class Moment:

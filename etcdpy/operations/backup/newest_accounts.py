@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.replay import Replay
     from etcdpy.storage.backend import Backend
 
-__all__ = ["newest_accounts"]
-
 BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 
 

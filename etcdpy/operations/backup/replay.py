@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from etcdpy.server.state import State
     from etcdpy.state.mvcc import Store
 
-__all__ = ["Replay", "apply_segment", "explained_failures", "replayed"]
-
 
 @dataclass(frozen=True, slots=True)
 class Replay:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.bases import opened_base
-from etcdpy.operations.backup.comparison import Summary, differences
+from etcdpy.operations.backup.comparison import Summary, summarize
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError, WrongKeyError
 from etcdpy.operations.backup.replay import apply_segment
 
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest
     from etcdpy.server.state import State
-
-__all__ = ["Report", "verify_timeline"]
 
 
 @dataclass(slots=True)
@@ -118,10 +116,10 @@ class _Verification:
 
     def _summarize(self, state: State) -> Summary:
         with self._progress("Hashing the keys", in_bytes=False):
-            return Summary.of(state)
+            return summarize(state)
 
     def _compare(self, base: BaseManifest, replayed: Summary, stored: Summary) -> None:
-        if parts := differences(replayed, stored):
+        if parts := [name for name, part in replayed.items() if part != stored[name]]:
             self._report.problems.append(f"{base.name} differs from the replay up to it: {', '.join(parts)}")
         else:
             self._report.comparisons += 1

@@ -22,8 +22,6 @@ from etcdpy.storage.backend.volume import volume_of
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["PREFIX", "SUFFIX", "workspace"]
-
 PREFIX: Final = "etcdpy-replay-"
 # Cleanup requires both the prefix and this suffix, because a user's directory may have the prefix alone.
 SUFFIX: Final = ".workspace.tmp"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 from zlib import crc32
 
 from etcdpy.storage.backend import BackendClosed, Bucket
@@ -41,6 +41,7 @@ _REPLICATED = frozenset(Bucket) - {
 }
 # Buckets whose deletions count towards the digest, because entries cause them and compaction does not.
 _REMOVALS_COUNT = _REPLICATED - {Bucket.KEY}
+FLUSH_INTERVAL_S = 0.1
 _KEY = Bucket.KEY.value
 _POSITIONS = {CONSISTENT_INDEX: "index", TERM: "term"}
 
@@ -91,20 +92,13 @@ def _counted(key: bytes, value: bytes | None) -> int:
     return 0 if value is None else record_bytes(len(key) + len(value))
 
 
-class RecordWatcher(Protocol):
-    """Called with every record of the KEY bucket when it is written."""
-
-    def __call__(self, key: bytes, value: bytes, /) -> None: ...
-
-
 class MemoryBackend:
     """An in-memory working copy of a `Database`, flushed to it in batches.
 
     Args:
         database: the previously flushed data.
         submit: schedules the write of a batch, which is lost if the power fails first.
-        on_record: called with every record of the KEY bucket.
-        batch_interval_s: the time between flushes.
+        on_record: called with every record of the KEY bucket when it is written.
 
     Attributes:
         touched_rows: the number of rows scanned plus the number of records written.
@@ -122,14 +116,12 @@ class MemoryBackend:
         self,
         database: Database,
         submit: Callable[[Callable[[], None]], None],
-        on_record: RecordWatcher,
-        batch_interval_s: float = 0.1,
+        on_record: Callable[[bytes, bytes], None],
     ) -> None:
         self.metrics = BackendMetrics()
         self._database = database
         self._submit = submit
         self._on_record = on_record
-        self._interval_s = batch_interval_s
         self._buckets: list[dict[bytes, bytes]] = [dict(bucket) for bucket in database.buckets]
         self._ordered = [sorted(bucket) for bucket in self._buckets]
         self._changes: list[Change] = []
@@ -201,13 +193,12 @@ class MemoryBackend:
         rows, next_start = self.page(bucket, start, end, rows_max)
         return [value for _, value in rows], next_start
 
-    def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
+    def floor(self, bucket: int, start: bytes, end: bytes | None) -> Row | None:
         keys = self._keys(bucket, start, end)
         return (keys[-1], self._buckets[bucket][keys[-1]]) if keys else None
 
     def last(self, bucket: int) -> Row | None:
-        keys = self._keys(bucket, b"", None)
-        return (keys[-1], self._buckets[bucket][keys[-1]]) if keys else None
+        return self.floor(bucket, b"", None)
 
     def _keys(self, bucket: int, start: bytes, end: bytes | None) -> list[bytes]:
         ordered = self._ordered[bucket]
@@ -291,7 +282,7 @@ class MemoryBackend:
         return self._frozen is not None
 
     def should_flush(self, now: float) -> bool:
-        if self._frozen is not None or now - self._flushed_at < self._interval_s:
+        if self._frozen is not None or now - self._flushed_at < FLUSH_INTERVAL_S:
             return False
         self._flushed_at = now
         return bool(self._changes) or self.consistent_index != self._flushed_index

@@ -16,7 +16,7 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
 from etcdpy.operations.backup.archiver.entries import without_logins
-from etcdpy.operations.backup.archiver.environment import Environment, Limits
+from etcdpy.operations.backup.archiver.environment import ArchiverLimits, Environment
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.errors import BackupError, StoreError
 from etcdpy.operations.backup.memory_store import MemoryStore
@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 INTERVAL_S = 0.3
 RETENTION_S = 4.0
-SMALL_LIMITS = Limits(
+SMALL_LIMITS = ArchiverLimits(
     segment_bytes=2000, memory_bytes_max=5000, log_bytes_min=0, check_s=5.0, read_requests_max=4
 )
 HANGING_S_MAX = 5.0
@@ -88,7 +88,7 @@ class SimBackups:
         self.store = MemoryStore()
         self.stores: dict[int, MemoryStore] = {}
         self.archivers: dict[int, Archiver] = {}
-        self.limits = Limits()
+        self.limits = ArchiverLimits()
         self.releases: dict[int, str] = {}
         self.failing = self.arriving = self.hanging = 0.0
         self._outages: tuple[float, ...] = ()  # choices for the fraction of members cut off from the store

@@ -13,7 +13,7 @@ import pytest
 from etcdpy.operations.backup import documents, names
 from etcdpy.operations.backup.archive import PIECE_ENTRIES, Archive
 from etcdpy.operations.backup.archiver.backlog import BATCH_BYTES, ENTRY_BYTES
-from etcdpy.operations.backup.archiver.environment import Limits
+from etcdpy.operations.backup.archiver.environment import ArchiverLimits
 from etcdpy.operations.backup.encryption import Identities, Recipients, generate_identity
 from etcdpy.operations.backup.errors import (
     DamagedError,
@@ -81,7 +81,7 @@ def test_entries_that_are_packed_in_pieces_are_read_back(keys, count):
 
 
 def test_the_largest_segment_with_a_mark_for_each_entry_is_read():
-    history, count = History(), 2 * Limits().segment_bytes // (ENTRY_BYTES + BATCH_BYTES)
+    history, count = History(), 2 * ArchiverLimits().segment_bytes // (ENTRY_BYTES + BATCH_BYTES)
     first = 1 << 60  # for the longest numbers
     marks = [Mark(number, number, number) for number in range(first, first + count)]
     header = history.segment(first, first + count - 1, marks)

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.operations.backup.archiver.environment import Limits
+from etcdpy.operations.backup.archiver.environment import ArchiverLimits
 from etcdpy.operations.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
@@ -18,7 +18,7 @@ from tests.support.groups import sized
 pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
 
 LOSS_S_MAX = 10.0
-LITTLE_MEMORY = Limits(segment_bytes=3000, memory_bytes_max=3000)
+LITTLE_MEMORY = ArchiverLimits(segment_bytes=3000, memory_bytes_max=3000)
 
 
 def assert_complete(cluster):
@@ -174,7 +174,7 @@ def test_the_write_ahead_log_bridges_an_outage(restarts):
 def test_more_than_the_memory_is_applied_between_two_ticks():
     """80 large writes, to scale. The cluster is so busy before them that batches share their marks."""
     cluster = ArchivedCluster(1, max_request_bytes=1500)
-    cluster.backups.limits = Limits(segment_bytes=4000, memory_bytes_max=32_000)
+    cluster.backups.limits = ArchiverLimits(segment_bytes=4000, memory_bytes_max=32_000)
     cluster.start().settle()
     cluster.write(0.15, pause_s=0.001)
     cluster.write(0.008, value=bytes(1400), pause_s=0.0001)
@@ -318,7 +318,7 @@ def test_a_new_release_makes_a_base():
 
 def test_a_log_that_outgrows_its_base_gets_another():
     cluster = ArchivedCluster(1, backup_interval_s=0.5)
-    cluster.backups.limits = Limits(log_bytes_min=0)
+    cluster.backups.limits = ArchiverLimits(log_bytes_min=0)
     cluster.start().write(10.0)
     assert len(cluster.timeline().bases) == 1
     cluster.write(10.0, value=bytes(10_000))

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.checks import Checks
-from etcdpy.operations.backup.archiver.environment import Limits
+from etcdpy.operations.backup.archiver.environment import ArchiverLimits
 from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.archiver.timelines import LOST
 from etcdpy.operations.backup.catalog import Catalog
@@ -28,7 +28,7 @@ INTERVAL_S = 0.5
 
 def checked_cluster(size, seed=1, check_s=CHECK_S):
     cluster = ArchivedCluster(size, seed=seed, backup_interval_s=INTERVAL_S)
-    cluster.backups.limits = Limits(check_s=check_s)
+    cluster.backups.limits = ArchiverLimits(check_s=check_s)
     return cluster.start()
 
 

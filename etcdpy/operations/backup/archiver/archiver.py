@@ -22,7 +22,7 @@ from etcdpy.operations.backup.archiver.entries import last_account_change, witho
 from etcdpy.operations.backup.archiver.freshness import UNCONFIRMED_S_MAX, Freshness
 from etcdpy.operations.backup.archiver.lifecycle import Lifecycle, Phase
 from etcdpy.operations.backup.archiver.notes import Place
-from etcdpy.operations.backup.archiver.report import Report
+from etcdpy.operations.backup.archiver.report import Reporter
 from etcdpy.operations.backup.archiver.survey import End, Survey, look
 from etcdpy.operations.backup.archiver.timelines import ClaimPending, Timelines
 from etcdpy.operations.backup.archiver.upkeep import Upkeep
@@ -67,7 +67,7 @@ class Archiver:
         self._environment = environment
         self._member = member = environment.member
         self.backlog = Backlog(environment)
-        self.report = Report(environment)
+        self.report = Reporter(environment)
         self._timelines = Timelines(environment, self.backlog, self.report)
         self._bases = Bases(environment, self.backlog)
         self._lifecycle = lifecycle = Lifecycle(self._give_up)

@@ -11,7 +11,7 @@ from etcdpy.operations.backup.errors import BackupError
 if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.environment import Environment
     from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
-    from etcdpy.operations.backup.archiver.report import Report
+    from etcdpy.operations.backup.archiver.report import Reporter
     from etcdpy.operations.backup.archiver.survey import Survey
     from etcdpy.operations.backup.format import Damage
 
@@ -27,7 +27,7 @@ class Audit:
         damaged_at: when the damage was found, on the member's clock.
     """
 
-    def __init__(self, environment: Environment, report: Report, lifecycle: Lifecycle) -> None:
+    def __init__(self, environment: Environment, report: Reporter, lifecycle: Lifecycle) -> None:
         self._environment = environment
         self._member = environment.member
         self._report = report

@@ -30,7 +30,7 @@ MIB = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class ArchiverLimits:
     """Sizes and intervals that have no flag. The simulator uses smaller values.
 
     Attributes:
@@ -83,7 +83,7 @@ class Environment:
     worker: Worker
     open_snapshot: Callable[[Callable[[BaseReader | None, Exception | None], None]], None]
     check_room: Callable[[int], None] = lambda size: None
-    limits: Limits = Limits()
+    limits: ArchiverLimits = ArchiverLimits()
     release: str = __version__
     raises_bugs: bool = False
 

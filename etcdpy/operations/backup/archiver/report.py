@@ -25,7 +25,7 @@ WARNING_S = 60.0
 CLOCK_ERROR_S_MAX = 300
 
 
-class Report:
+class Reporter:
     """Logs what the archiver does, and counts its failures and gaps."""
 
     def __init__(self, environment: Environment) -> None:

@@ -71,7 +71,7 @@ class Survey:
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class TimelineListing:
     """The timelines of an archive.
 
     Attributes:
@@ -87,7 +87,7 @@ class Listing:
     all: list[Timeline]
 
 
-def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -> Listing:
+def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -> TimelineListing:
     """List the timelines. A listing may lag, so also read the `expected` ids and the claims directly."""
     found = {one: _read_timeline(archive, one) for one in sorted({*archive.timeline_ids(), *expected})}
 
@@ -105,7 +105,7 @@ def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -
     readable = [one for one in readable if not one.is_claim]
     own = [one for one in readable if one.cluster_id == cluster_id]
     own.sort(key=lambda timeline: (timeline.start_index, timeline.created_ns), reverse=True)
-    return Listing(own, claims, free_id, readable)
+    return TimelineListing(own, claims, free_id, readable)
 
 
 def has_encrypted_base(archive: Archive, timelines: Iterable[Timeline]) -> bool:

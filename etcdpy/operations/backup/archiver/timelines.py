@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.archiver.backlog import Backlog
     from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.report import Report
-    from etcdpy.operations.backup.archiver.survey import Listing
+    from etcdpy.operations.backup.archiver.report import Reporter
+    from etcdpy.operations.backup.archiver.survey import TimelineListing
 
 FIRST = "the first backup of this cluster"
 FORCED = "--force-new-cluster"
@@ -61,7 +61,7 @@ class Timelines:
         release_at: when `release_claims` is due.
     """
 
-    def __init__(self, environment: Environment, backlog: Backlog, report: Report) -> None:
+    def __init__(self, environment: Environment, backlog: Backlog, report: Reporter) -> None:
         self._environment = environment
         self._member = member = environment.member
         self._backlog = backlog
@@ -131,7 +131,7 @@ class Timelines:
             await self._environment.in_thread(check_conditional_creation, self._environment.archive.store)
             self._is_probed = True
 
-    async def _list(self) -> Listing:
+    async def _list(self) -> TimelineListing:
         environment, place = self._environment, self._backlog.notes.place
         archive = environment.archive
         expected = [one.id for one in (self.created, self._claim) if one is not None]
@@ -248,7 +248,7 @@ class Timelines:
             self._lost_id = timeline_id
             self._report.timeline_missing(timeline_id)
 
-    async def _create(self, listing: Listing, start: End | None) -> None:
+    async def _create(self, listing: TimelineListing, start: End | None) -> None:
         """Create the timeline if this member holds the claim or has no peers. Otherwise create the claim."""
         environment, member = self._environment, self._member
         await self.probe()
@@ -274,7 +274,7 @@ class Timelines:
             if (found := await self._look(latest)) is not None:
                 self._backlog.notes.inherit_retention(found.retention_s)
 
-    def _new_timeline(self, listing: Listing, start: End | None) -> Timeline:
+    def _new_timeline(self, listing: TimelineListing, start: End | None) -> Timeline:
         platform, member, backlog = self._environment.platform, self._member, self._backlog
         if start is None:
             mark = backlog.last_mark

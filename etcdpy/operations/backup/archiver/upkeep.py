@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.environment import Environment
     from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
     from etcdpy.operations.backup.archiver.notes import Notes
-    from etcdpy.operations.backup.archiver.report import Report
+    from etcdpy.operations.backup.archiver.report import Reporter
     from etcdpy.operations.backup.archiver.survey import Survey
     from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
 
@@ -50,7 +50,7 @@ class Upkeep:
         environment: Environment,
         bases: Bases,
         notes: Notes,
-        report: Report,
+        report: Reporter,
         lifecycle: Lifecycle,
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
     ) -> None:
