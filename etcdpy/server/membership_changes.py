@@ -26,8 +26,7 @@ from etcdpy.server.errors import (
 )
 from etcdpy.server.proposals import Result
 from etcdpy.state.cluster.bootstrap import new_member
-from etcdpy.state.cluster.member import ChangeContext, encode_context
-from etcdpy.state.cluster.member import Member as ClusterMember
+from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
@@ -161,7 +160,7 @@ class Reconfiguration:
     def _update(self, request: pb.MemberUpdateRequest) -> tuple[ConfChange, ChangeResponse]:
         # etcd does not validate the URLs here, and its members crash when they apply invalid ones.
         parse_urls(request.peerURLs)
-        context = encode_context(ChangeContext(ClusterMember(request.ID, tuple(request.peerURLs))))
+        context = encode_context(ChangeContext(MemberRecord(request.ID, tuple(request.peerURLs))))
         return ConfChange(ConfChangeType.UPDATE_NODE, request.ID, context), pb.MemberUpdateResponse()
 
     def _promote(self, member_id: int) -> tuple[ConfChange, ChangeResponse]:
@@ -179,7 +178,7 @@ class Reconfiguration:
             raise LearnerNotReady
         if self._strict and not membership.can_promote():
             raise MemberNotEnoughStarted
-        context = encode_context(ChangeContext(ClusterMember(member_id, ()), is_promote=True))
+        context = encode_context(ChangeContext(MemberRecord(member_id, ()), is_promote=True))
         return ConfChange(ConfChangeType.ADD_NODE, member_id, context), pb.MemberPromoteResponse()
 
     def _connected_voters(self) -> int:

@@ -15,7 +15,7 @@ from etcdpy.state.cluster.bootstrap import (
     join_cluster,
     new_cluster,
 )
-from etcdpy.state.cluster.member import Member, decode_context
+from etcdpy.state.cluster.member import MemberRecord, decode_context
 from etcdpy.state.cluster.urls import parse_initial_cluster
 
 THREE = ",".join(f"n{number}=http://10.0.0.{number}:2380" for number in (1, 2, 3))
@@ -58,9 +58,9 @@ def test_invalid_initial_clusters_are_refused(text: str, name: str, message: str
 
 def test_joining_takes_ids_from_the_cluster_and_names_from_the_flags() -> None:
     running = [
-        Member(7, ("http://10.0.0.2:2380",), "old", ("http://c:1",)),
-        Member(3, ("http://10.0.0.3:2380",)),
-        Member(5, ("http://10.0.0.1:2380",), is_learner=True),
+        MemberRecord(7, ("http://10.0.0.2:2380",), "old", ("http://c:1",)),
+        MemberRecord(3, ("http://10.0.0.3:2380",)),
+        MemberRecord(5, ("http://10.0.0.1:2380",), is_learner=True),
     ]
     cluster = join_cluster(parse_initial_cluster(THREE), "n3", 99, running)
     assert cluster.id == 99
@@ -72,7 +72,7 @@ def test_joining_takes_ids_from_the_cluster_and_names_from_the_flags() -> None:
 def test_joining_compares_resolved_addresses() -> None:
     urls_by_name = parse_initial_cluster("a=http://a.test:1")
     addresses = {"http://a.test:1": "http://192.0.2.1:1"}
-    running = [Member(7, ("http://192.0.2.1:1",))]
+    running = [MemberRecord(7, ("http://192.0.2.1:1",))]
     with pytest.raises(BootstrapError, match="unmatched member while checking PeerURLs"):
         join_cluster(urls_by_name, "a", 1, running)
     assert join_cluster(urls_by_name, "a", 1, running, lambda url: addresses.get(url, url)).local.id == 7
@@ -80,7 +80,7 @@ def test_joining_compares_resolved_addresses() -> None:
 
 def test_joining_a_cluster_with_other_members_is_refused() -> None:
     with pytest.raises(BootstrapError, match=r"error validating peerURLs .*: member count is unequal"):
-        join_cluster(parse_initial_cluster(THREE), "n1", 1, [Member(1, ("http://10.0.0.1:2380",))])
+        join_cluster(parse_initial_cluster(THREE), "n1", 1, [MemberRecord(1, ("http://10.0.0.1:2380",))])
 
 
 ADVERTISED, LISTED = "http://localhost:2380", "http://127.0.0.1:2381"

@@ -11,7 +11,13 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.state.cluster.bootstrap import new_member
-from etcdpy.state.cluster.member import ChangeContext, MalformedMember, Member, encode_context, encode_member
+from etcdpy.state.cluster.member import (
+    ChangeContext,
+    MalformedMember,
+    MemberRecord,
+    encode_context,
+    encode_member,
+)
 from etcdpy.state.cluster.membership import (
     CorruptMembership,
     Downgrade,
@@ -40,18 +46,18 @@ def url_of(id_: int) -> str:
 
 
 def add(id_: int, *, learner: bool = False, url: str = "", name: str = "") -> ConfChange:
-    member = Member(id_, (url or url_of(id_),), name, is_learner=learner)
+    member = MemberRecord(id_, (url or url_of(id_),), name, is_learner=learner)
     kind = ConfChangeType.ADD_LEARNER_NODE if learner else ConfChangeType.ADD_NODE
     return ConfChange(kind, id_, encode_context(ChangeContext(member)))
 
 
 def promote(id_: int) -> ConfChange:
-    context = encode_context(ChangeContext(Member(id_), is_promote=True))
+    context = encode_context(ChangeContext(MemberRecord(id_), is_promote=True))
     return ConfChange(ConfChangeType.ADD_NODE, id_, context)
 
 
 def update(id_: int, url: str) -> ConfChange:
-    context = encode_context(ChangeContext(Member(id_, (url,))))
+    context = encode_context(ChangeContext(MemberRecord(id_, (url,))))
     return ConfChange(ConfChangeType.UPDATE_NODE, id_, context)
 
 
@@ -102,7 +108,7 @@ def test_changes_are_applied_and_stored(membership: Membership, buckets: MemoryB
     membership.apply(promote(3))
     membership.apply(update(3, "http://127.0.0.1:7"))
     membership.apply(update(1, url_of(1)))
-    assert membership.get(3) == Member(3, ("http://127.0.0.1:7",))
+    assert membership.get(3) == MemberRecord(3, ("http://127.0.0.1:7",))
     assert membership.apply(remove(1)).name == "a"
     assert [member.id for member in membership.members] == [2, 3]
     assert buckets.rows[Bucket.MEMBERS] == {
@@ -114,7 +120,7 @@ def test_changes_are_applied_and_stored(membership: Membership, buckets: MemoryB
 
 def test_updated_learner_remains_a_learner(membership: Membership) -> None:
     membership.apply(update(3, "http://127.0.0.1:7"))
-    assert membership.get(3) == Member(3, ("http://127.0.0.1:7",), is_learner=True)
+    assert membership.get(3) == MemberRecord(3, ("http://127.0.0.1:7",), is_learner=True)
 
 
 def test_learner_limit_is_configurable(buckets: MemoryBuckets) -> None:
@@ -205,7 +211,7 @@ def test_membership_is_loaded_from_a_backend_on_disk(tmp_path: Path, membership:
 
 
 def test_snapshot_replaces_the_membership(membership: Membership, buckets: MemoryBuckets) -> None:
-    state = ClusterState({5: Member(5, (url_of(5),), "e")}, frozenset({1, 9}), Version(3, 5))
+    state = ClusterState({5: MemberRecord(5, (url_of(5),), "e")}, frozenset({1, 9}), Version(3, 5))
     membership.replace(state)
     assert membership.state() == state
     assert Membership(buckets).state() == state

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from etcdpy.state.cluster.member import (
     ChangeContext,
     MalformedMember,
-    Member,
+    MemberRecord,
     decode_context,
     decode_member,
     decode_members,
@@ -34,12 +34,12 @@ some = settings(derandomize=True, deadline=None, max_examples=examples(200))
 ids = st.integers(min_value=1, max_value=2**64 - 1)
 texts = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
 lists = st.lists(texts, max_size=3).map(tuple)
-members = st.builds(Member, ids, lists, texts, lists, st.booleans())
+members = st.builds(MemberRecord, ids, lists, texts, lists, st.booleans())
 BIG = 2**64 - 1
 
 
 def test_member_is_encoded_like_in_go() -> None:
-    member = Member(BIG, ("http://a:1",), "<é&>", ("http://b:2",), True)
+    member = MemberRecord(BIG, ("http://a:1",), "<é&>", ("http://b:2",), True)
     assert (
         encode_member(member)
         == (
@@ -47,32 +47,32 @@ def test_member_is_encoded_like_in_go() -> None:
             '"name":"\\u003cé\\u0026\\u003e","clientURLs":["http://b:2"]}'
         ).encode()
     )
-    assert encode_member(Member(1, ("http://a:1",))) == b'{"id":1,"peerURLs":["http://a:1"]}'
+    assert encode_member(MemberRecord(1, ("http://a:1",))) == b'{"id":1,"peerURLs":["http://a:1"]}'
 
 
 def test_change_context_is_encoded_like_in_go() -> None:
-    promote = ChangeContext(Member(7), is_promote=True)
+    promote = ChangeContext(MemberRecord(7), is_promote=True)
     assert encode_context(promote) == b'{"id":7,"peerURLs":null,"isPromote":true}'
     assert decode_context(encode_context(promote)) == promote
     # 3.4 and 3.5 always write the last key.
     encoded = b'{"id":7,"peerURLs":["http://a:1"],"name":"a","isPromote":false}'
-    assert decode_context(encoded) == ChangeContext(Member(7, ("http://a:1",), "a"))
+    assert decode_context(encoded) == ChangeContext(MemberRecord(7, ("http://a:1",), "a"))
 
 
 def test_null_is_a_missing_value() -> None:
     encoded = b'{"id":7,"peerURLs":null,"isLearner":null,"name":null,"clientURLs":null,"isPromote":null}'
-    assert decode_context(encoded) == ChangeContext(Member(7))
+    assert decode_context(encoded) == ChangeContext(MemberRecord(7))
 
 
 def test_array_of_members_is_sorted() -> None:
-    encoded = encode_members([Member(2, ("http://b:1",)), Member(1, ("http://a:1",))])
+    encoded = encode_members([MemberRecord(2, ("http://b:1",)), MemberRecord(1, ("http://a:1",))])
     assert encoded == b'[{"id":1,"peerURLs":["http://a:1"]},{"id":2,"peerURLs":["http://b:1"]}]'
     assert [member.id for member in decode_members(encoded + b"\n")] == [1, 2]
 
 
 @some
 @given(members)
-def test_encoded_members_are_decoded(member: Member) -> None:
+def test_encoded_members_are_decoded(member: MemberRecord) -> None:
     assert decode_member(encode_member(member)) == member
     assert decode_context(encode_context(ChangeContext(member))) == ChangeContext(member)
 
@@ -115,25 +115,25 @@ def test_invalid_data_is_refused(data: bytes) -> None:
 @some
 @given(
     st.dictionaries(ids, members, max_size=4).map(
-        lambda found: {id_: Member(id_, *member_rest(member)) for id_, member in found.items()}
+        lambda found: {id_: MemberRecord(id_, *member_rest(member)) for id_, member in found.items()}
     ),
     st.frozensets(ids, max_size=3),
     st.none() | st.builds(Version, st.just(3), st.integers(0, 9)),
 )
 def test_encoded_stores_are_decoded(
-    found: dict[int, Member], removed: frozenset[int], version: Version | None
+    found: dict[int, MemberRecord], removed: frozenset[int], version: Version | None
 ) -> None:
     state = ClusterState(found, removed, version)
     assert load_store(dump_store(state)) == state
 
 
-def member_rest(member: Member) -> tuple[tuple[str, ...], str, tuple[str, ...], bool]:
+def member_rest(member: MemberRecord) -> tuple[tuple[str, ...], str, tuple[str, ...], bool]:
     return member.peer_urls, member.name, member.client_urls, member.is_learner
 
 
 def test_store_dump_has_the_tree_of_etcd() -> None:
     state = ClusterState(
-        {0xAB: Member(0xAB, ("http://a:1",), "a", ("http://a:2",))}, frozenset({1}), Version(3, 6)
+        {0xAB: MemberRecord(0xAB, ("http://a:1",), "a", ("http://a:2",))}, frozenset({1}), Version(3, 6)
     )
     tree = json.loads(dump_store(state))
     assert (tree["CurrentIndex"], tree["CurrentVersion"]) == (1, 2)

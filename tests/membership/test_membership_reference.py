@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.state.cluster.member import Member
+    from etcdpy.state.cluster.member import MemberRecord
     from tests.support.programs import Kind
 
 TOKEN = "token of this test"
@@ -61,7 +61,7 @@ def fetch(server: Server) -> tuple[bytes, str]:
         return answer.read(), answer.headers["X-Etcd-Cluster-ID"]
 
 
-def fetch_members(server: Server) -> list[Member]:
+def fetch_members(server: Server) -> list[MemberRecord]:
     return decode_members(fetch(server)[0])
 
 

@@ -7,7 +7,7 @@ from etcdpy.proto.raft_pb2 import HardState as WireHardState
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, EntryType
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
-from etcdpy.state.cluster.member import ChangeContext, Member, encode_context
+from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import Membership
 from tests.support.memory_buckets import MemoryBuckets
 
@@ -15,7 +15,7 @@ TERM = 4
 
 
 def add(identity: int) -> ConfChange:
-    member = Member(identity, (f"http://127.0.0.1:{identity}",))
+    member = MemberRecord(identity, (f"http://127.0.0.1:{identity}",))
     return ConfChange(ConfChangeType.ADD_NODE, identity, encode_context(ChangeContext(member)))
 
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.client import ClientResponse, HttpClient
     from etcdpy.server.member import Member
     from etcdpy.server.peers import PeerHash
-    from etcdpy.state.cluster.member import Member as ClusterMember
+    from etcdpy.state.cluster.member import MemberRecord
 
 T = TypeVar("T")
 
@@ -131,7 +131,7 @@ class PeerCalls(LeaderRequests):
 
     async def _collect(
         self,
-        fetch: Callable[[ClusterMember], Coroutine[object, object, T | None]],
+        fetch: Callable[[MemberRecord], Coroutine[object, object, T | None]],
         done: Callable[[Mapping[int, T | None]], None],
     ) -> None:
         """Call `fetch` with each other member, and `done` with the results by member id."""
@@ -154,7 +154,7 @@ class PeerCalls(LeaderRequests):
 
         return await try_urls(self._client, urls, ask, lambda status, answer: parse_hash(answer))
 
-    async def _fetch_space(self, peer: ClusterMember, needs_size: bool) -> SpaceReport | None:
+    async def _fetch_space(self, peer: MemberRecord, needs_size: bool) -> SpaceReport | None:
         get = partial(self._client.request, "GET", seconds=SPACE_TIMEOUT_S)
         ask = partial(get, path=SPACE_PATH, headers=self._headers)
         report = await try_urls(self._client, peer.peer_urls, ask, SpaceReport.from_response)

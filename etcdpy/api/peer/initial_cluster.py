@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.net.srv_records import SrvResolver
-    from etcdpy.state.cluster import Member
+    from etcdpy.state.cluster import MemberRecord
 
 NEW_CLUSTER_TIMEOUT_S = 1.0
 JOIN_TIMEOUT_S = 10.0
@@ -59,7 +59,7 @@ class RunningCluster:
     """The cluster id and the members in a response of GET /members."""
 
     cluster_id: int
-    members: list[Member]
+    members: list[MemberRecord]
 
 
 async def find_cluster(
@@ -134,7 +134,7 @@ async def _join(config: Config, client: HttpClient, urls: dict[str, list[str]], 
     return cluster
 
 
-async def is_version_reported(client: HttpClient, others: Sequence[Member], log: Logger) -> bool:
+async def is_version_reported(client: HttpClient, others: Sequence[MemberRecord], log: Logger) -> bool:
     """Return whether any of `others` reports the cluster version.
 
     Raises:
@@ -157,7 +157,7 @@ async def is_version_reported(client: HttpClient, others: Sequence[Member], log:
     return is_reported
 
 
-async def _is_downgrading(client: HttpClient, others: Sequence[Member]) -> bool:
+async def _is_downgrading(client: HttpClient, others: Sequence[MemberRecord]) -> bool:
     for member in others:
         for url in member.peer_urls:
             response = await _get(client, url, "/downgrade/enabled", NEW_CLUSTER_TIMEOUT_S)

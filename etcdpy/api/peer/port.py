@@ -26,8 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.server import HttpServer
     from etcdpy.server.member import Member
-    from etcdpy.state.cluster import Member as ClusterMember
-    from etcdpy.state.cluster import Url
+    from etcdpy.state.cluster import MemberRecord, Url
 
 PEERS_TIMEOUT_S = 5.0
 PEERS_POLL_INTERVAL_S = 0.05
@@ -80,7 +79,7 @@ class PeerPort:
                 )
             self._servers.append(await bind_peer_url(url, self._listener.server, config, self._tls))
 
-    async def start(self, others: Sequence[ClusterMember]) -> None:
+    async def start(self, others: Sequence[MemberRecord]) -> None:
         """Accept connections, and connect to the members of the cluster and to `others`."""
         for member in others:
             self.transport.add(member.id, member.peer_urls)

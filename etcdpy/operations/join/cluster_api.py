@@ -18,7 +18,7 @@ from etcdpy.net.tls.setups import LoggingObserver
 from etcdpy.operations.join.addresses import find_flaw
 from etcdpy.operations.join.decision import DiskUse, MemberList
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.cluster import Member
+from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.urls import BadUrl, Url
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class ClusterApi:
         self._connected: set[str] = set()
         self._changes = 0
 
-    def usable_urls(self, members: Iterable[Member]) -> list[Url]:
+    def usable_urls(self, members: Iterable[MemberRecord]) -> list[Url]:
         """Return the members' client URLs that may safely receive our credentials.
 
         This excludes plain-text URLs if `--join` uses TLS, wildcard addresses, and the loopback URLs of
@@ -128,7 +128,7 @@ class ClusterApi:
             is_silent = isinstance(error, OSError | Unavailable | DeadlineExceeded)
             return Listing(url, error=error, is_answered=not is_silent)
         members = (
-            Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs), one.isLearner)
+            MemberRecord(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs), one.isLearner)
             for one in response.members
         )
         view = MemberList(response.header.cluster_id, tuple(sorted(members, key=lambda member: member.id)))

@@ -41,7 +41,7 @@ from etcdpy.state.cluster.urls import Url
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from etcdpy.state.cluster import Member
+    from etcdpy.state.cluster import MemberRecord
     from etcdpy.state.cluster.founding import FoundingReport
 
 # The quota must exceed the database size by this margin: writes continue, and etcd counts pages differently.
@@ -70,7 +70,7 @@ class MemberList:
     """The member list as reported by one member, sorted by id."""
 
     cluster_id: int
-    members: tuple[Member, ...]
+    members: tuple[MemberRecord, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +149,7 @@ class Remove:
     """Remove the member that has lost its data."""
 
     view: MemberList
-    member: Member
+    member: MemberRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,7 +246,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
     return "" if seen.has_listened else "members of an earlier cluster may still call"
 
 
-def _find_conflict(applicant: Applicant, view: MemberList, own: Member | None) -> str:
+def _find_conflict(applicant: Applicant, view: MemberList, own: MemberRecord | None) -> str:
     """Return an error message if a member matches only our name or only our peer URLs, otherwise ""."""
     for member in view.members:
         urls = ",".join(member.peer_urls)
@@ -301,7 +301,7 @@ def _check_peer_urls(applicant: Applicant, seen: Seen) -> Refuse | None:
     return None
 
 
-def _is_second_voter(view: MemberList, own: Member | None) -> bool:
+def _is_second_voter(view: MemberList, own: MemberRecord | None) -> bool:
     """Return whether we are the unstarted voter in a cluster of two, which has no quorum until we start."""
     if own is None or own.is_learner or own.client_urls:
         return False
@@ -317,7 +317,7 @@ def _add(applicant: Applicant, seen: Seen, view: MemberList) -> Step:
     )
 
 
-def _replace(applicant: Applicant, seen: Seen, view: MemberList, old: Member) -> Step:
+def _replace(applicant: Applicant, seen: Seen, view: MemberList, old: MemberRecord) -> Step:
     voters = _other_voters(view, old)
     return (
         _check_peer_urls(applicant, seen)  # check first, so that adding cannot fail after the removal
@@ -329,7 +329,7 @@ def _replace(applicant: Applicant, seen: Seen, view: MemberList, old: Member) ->
     )
 
 
-def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: Member) -> Step:
+def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: MemberRecord) -> Step:
     voters = _other_voters(view, own)
     if own.is_learner:
         voters = [one for one in voters if one.id in seen.confirmed]
@@ -342,12 +342,14 @@ def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: Member) -> S
     return _wait_for_dials(seen, view, own, voters) or Adopt(cluster)
 
 
-def _wait_for_health(seen: Seen, voters: Iterable[Member]) -> Wait | None:
+def _wait_for_health(seen: Seen, voters: Iterable[MemberRecord]) -> Wait | None:
     unhealthy = [one for one in voters if one.id not in seen.confirmed]
     return Wait(f"all other voters must be healthy; waiting for {_names(unhealthy)}") if unhealthy else None
 
 
-def _wait_for_dials(seen: Seen, view: MemberList, own: Member, voters: Iterable[Member]) -> Wait | None:
+def _wait_for_dials(
+    seen: Seen, view: MemberList, own: MemberRecord, voters: Iterable[MemberRecord]
+) -> Wait | None:
     missing = [one for one in voters if Dial(view.cluster_id, one.id, own.id) not in seen.dials]
     if not missing:
         return None
@@ -357,7 +359,7 @@ def _wait_for_dials(seen: Seen, view: MemberList, own: Member, voters: Iterable[
     )
 
 
-def _wait_for_place(applicant: Applicant, view: MemberList, old: Member | None) -> Wait | None:
+def _wait_for_place(applicant: Applicant, view: MemberList, old: MemberRecord | None) -> Wait | None:
     learners = [one for one in view.members if one.is_learner and one is not old]
     if len(learners) < applicant.learners_max:
         return None
@@ -377,15 +379,15 @@ def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
     return Wait(f"no member reports the size of its database: {seen.failure or 'Status fails'}")
 
 
-def _other_voters(view: MemberList, own: Member) -> list[Member]:
+def _other_voters(view: MemberList, own: MemberRecord) -> list[MemberRecord]:
     return [one for one in view.members if not one.is_learner and one is not own]
 
 
-def _is_empty(seen: Seen, member: Member) -> bool:
+def _is_empty(seen: Seen, member: MemberRecord) -> bool:
     return member.id in seen.reports and seen.reports[member.id].stage is Stage.EMPTY
 
 
-def _names(members: Iterable[Member]) -> str:
+def _names(members: Iterable[MemberRecord]) -> str:
     return ", ".join(
         sorted(f"{one.name or format(one.id, 'x')} ({','.join(one.peer_urls)})" for one in members)
     )

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.client import HttpClient
     from etcdpy.server.startup.bootstrap import StoredCluster
-    from etcdpy.state.cluster import Member
+    from etcdpy.state.cluster import MemberRecord
 
 WAIT_S = 30.0
 REQUEST_TIMEOUT_S = 2.0
@@ -70,8 +70,8 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
     )
 
 
-async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Member | None:
-    async def ask(voter: Member) -> Member | None:
+async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> MemberRecord | None:
+    async def ask(voter: MemberRecord) -> MemberRecord | None:
         while (has_data := await _has_data(client, stored, voter)) is None:  # noqa: ASYNC110
             await asyncio.sleep(PAUSE_S)
         return voter if has_data else None
@@ -89,7 +89,7 @@ async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Me
         await asyncio.wait(tasks)
 
 
-async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) -> bool | None:
+async def _has_data(client: HttpClient, stored: StoredCluster, voter: MemberRecord) -> bool | None:
     """Return whether a voter has data with our cluster id and history id; None if it does not respond.
 
     If the voter runs but a certificate is rejected, assume that it has the data.

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.join.cluster_api import ClusterApi, Listing
     from etcdpy.operations.join.decision import Applicant
     from etcdpy.operations.join.waiting_port import WaitingPort
-    from etcdpy.state.cluster import Member
+    from etcdpy.state.cluster import MemberRecord
 
     Urls = tuple[str, ...]
 
@@ -65,7 +65,7 @@ class Survey:
         self._api = api
         self._http = http
         self._port = port
-        self._known: list[Member] = []
+        self._known: list[MemberRecord] = []
         self.listings: list[Listing] = []
 
     async def look(self) -> Seen:
@@ -81,7 +81,7 @@ class Survey:
             if set(self._known) <= set(asked):
                 return seen
 
-    async def _ask_all(self, known: Sequence[Member], has_listened: bool) -> Seen:
+    async def _ask_all(self, known: Sequence[MemberRecord], has_listened: bool) -> Seen:
         own_urls = set(self._applicant.peer_urls)
         voters = [one for one in known if not one.is_learner and own_urls.isdisjoint(one.peer_urls)]
         peers = list(dict.fromkeys([*self._listed, *(one.peer_urls for one in voters)]))
@@ -116,7 +116,7 @@ class Survey:
             remote_url=remote_url,
         )
 
-    async def _find_remote_url(self, voters: Iterable[Member]) -> str:
+    async def _find_remote_url(self, voters: Iterable[MemberRecord]) -> str:
         """Return a peer URL of a voter on another machine, if this member advertises a local one."""
         if any(map(means_own_machine, valid_urls(self._applicant.peer_urls))):
             for url in valid_urls(text for one in voters for text in one.peer_urls):
@@ -154,7 +154,7 @@ class Survey:
         report = await self._fetch_report((own_url,))
         return report is not None and report.process != self._port.report.process
 
-    def _running_at(self, former: Sequence[Member]) -> list[str]:
+    def _running_at(self, former: Sequence[MemberRecord]) -> list[str]:
         """Return the client URLs at which the member that we would replace may still be running."""
         urls, ids = self._api.usable_urls(former), {one.id for one in former}
         # If no member accepts our credentials, nothing can be removed, so report that error instead.
@@ -187,7 +187,7 @@ class Survey:
 
 
 def _confirmed_views(
-    voters: Iterable[Member], answers: Mapping[Urls, _Answer], cluster_ids: set[int]
+    voters: Iterable[MemberRecord], answers: Mapping[Urls, _Answer], cluster_ids: set[int]
 ) -> dict[int, MemberList]:
     """Return the healthy voters' member lists, ignoring URLs that now lead to another member or cluster."""
     confirmed = {}

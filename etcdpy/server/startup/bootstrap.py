@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
     from etcdpy.server.platform import Databases, Limits, Platform, StatePlatform
-    from etcdpy.state.cluster.member import Member as ClusterMember
+    from etcdpy.state.cluster.member import MemberRecord
     from etcdpy.storage.backend import Backend
 
 BOOTSTRAP_TERM = 1
@@ -110,7 +110,7 @@ class StoredCluster:
 
     identity: Identity
     history_id: int
-    other_voters: list[ClusterMember]
+    other_voters: list[MemberRecord]
 
 
 def layout(config: Config) -> Layout:

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType, HardState
-from etcdpy.state.cluster.member import ChangeContext, MalformedMember, encode_context
-from etcdpy.state.cluster.member import Member as ClusterMember
+from etcdpy.state.cluster.member import ChangeContext, MalformedMember, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MembershipError
 
 if TYPE_CHECKING:
@@ -59,7 +58,7 @@ def new_cluster_entries(
 
 def other_voters(
     member_id: int, membership: Membership, applied: int, commit: int, log: Sequence[WireEntry]
-) -> list[ClusterMember]:
+) -> list[MemberRecord]:
     """Return the other members that may be voters once the log is applied. Modifies `membership`.
 
     An addition counts even if it is not known to be committed. A removal counts only if it is committed.
@@ -92,10 +91,10 @@ def _changes(member_id: int, peer_urls: Sequence[str], learner_by_id: dict[int, 
     """Return the configuration changes that leave this member as the only member and a voter."""
     changes = []
     if member_id not in learner_by_id:
-        added = ChangeContext(ClusterMember(member_id, tuple(peer_urls)))
+        added = ChangeContext(MemberRecord(member_id, tuple(peer_urls)))
         changes.append(ConfChange(ConfChangeType.ADD_NODE, member_id, encode_context(added)))
     elif learner_by_id[member_id]:
-        promoted = ChangeContext(ClusterMember(member_id, ()), is_promote=True)
+        promoted = ChangeContext(MemberRecord(member_id, ()), is_promote=True)
         changes.append(ConfChange(ConfChangeType.ADD_NODE, member_id, encode_context(promoted)))
     others = sorted(other for other in learner_by_id if other != member_id)
     return changes + [ConfChange(ConfChangeType.REMOVE_NODE, other) for other in others]

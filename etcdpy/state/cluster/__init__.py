@@ -13,7 +13,7 @@ Nothing here sends a request. Read `membership` first.
 """
 
 from etcdpy.state.cluster.ids import cluster_id, format_id, member_id, parse_id
-from etcdpy.state.cluster.member import MalformedMember, Member
+from etcdpy.state.cluster.member import MalformedMember, MemberRecord
 from etcdpy.state.cluster.urls import BadUrl, Url
 from etcdpy.state.cluster.version import BadVersion, Version
 
@@ -21,7 +21,7 @@ __all__ = [
     "BadUrl",
     "BadVersion",
     "MalformedMember",
-    "Member",
+    "MemberRecord",
     "Url",
     "Version",
     "cluster_id",

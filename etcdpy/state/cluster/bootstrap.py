@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.state.cluster.ids import cluster_id, format_id, member_id
-from etcdpy.state.cluster.member import ChangeContext, Member, encode_context
+from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster, url_difference
 
 if TYPE_CHECKING:
@@ -30,11 +30,11 @@ class Cluster:
     """The cluster that a new member starts in: its id, its members sorted by id, and the local member."""
 
     id: int
-    members: tuple[Member, ...]
-    local: Member
+    members: tuple[MemberRecord, ...]
+    local: MemberRecord
 
     @property
-    def others(self) -> tuple[Member, ...]:
+    def others(self) -> tuple[MemberRecord, ...]:
         return tuple(member for member in self.members if member.id != self.local.id)
 
 
@@ -43,7 +43,10 @@ def new_cluster(urls_by_name: Mapping[str, Sequence[str]], token: str, local_nam
     check_local_name(urls_by_name, local_name)
     check_duplicates(urls_by_name)
     members = sorted(
-        (Member(member_id(urls, token), tuple(sorted(urls)), name) for name, urls in urls_by_name.items()),
+        (
+            MemberRecord(member_id(urls, token), tuple(sorted(urls)), name)
+            for name, urls in urls_by_name.items()
+        ),
         key=lambda member: member.id,
     )
     local = next(member for member in members if member.name == local_name)
@@ -54,7 +57,7 @@ def join_cluster(
     urls_by_name: Mapping[str, Sequence[str]],
     local_name: str,
     running_id: int,
-    running: Iterable[Member],
+    running: Iterable[MemberRecord],
     resolve: Resolve | None = None,
 ) -> Cluster:
     """Return the running cluster, with its member ids and the member names from `--initial-cluster`.
@@ -81,7 +84,7 @@ def join_cluster(
 
 
 def find_match(
-    member: Member, listed: Sequence[tuple[str, Sequence[str]]], resolve: Resolve | None
+    member: MemberRecord, listed: Sequence[tuple[str, Sequence[str]]], resolve: Resolve | None
 ) -> tuple[tuple[str, Sequence[str]] | None, str | None]:
     """Return (the matching name and URLs in `listed`, None), or (None, the last reason for a mismatch)."""
     reason: str | None = None
@@ -139,14 +142,14 @@ def check_advertised_urls(
     raise BootstrapError(f"failed to resolve {advertised_text} to match --initial-cluster={local} ({reason})")
 
 
-def check_not_bootstrapped(local: Member, running: Iterable[Member]) -> None:
+def check_not_bootstrapped(local: MemberRecord, running: Iterable[MemberRecord]) -> None:
     """Raise if the peers list the local member as already started, which means that it lost its data."""
     for member in running:
         if member.id == local.id and member.client_urls:
             raise BootstrapError(f"member {format_id(local.id)} has already been bootstrapped")
 
 
-def initial_conf_changes(members: Iterable[Member]) -> list[ConfChange]:
+def initial_conf_changes(members: Iterable[MemberRecord]) -> list[ConfChange]:
     """Return the configuration changes that add the initial members of a new cluster.
 
     Every member writes them as log entries 1 to n of term 1, in member id order.
@@ -157,9 +160,9 @@ def initial_conf_changes(members: Iterable[Member]) -> list[ConfChange]:
     ]
 
 
-def new_member(peer_urls: Sequence[str], added_at: int, *, is_learner: bool = False) -> Member:
+def new_member(peer_urls: Sequence[str], added_at: int, *, is_learner: bool = False) -> MemberRecord:
     """Create the member that `member add` adds. Raises BadUrl if there is no URL."""
     if not peer_urls:
         raise BadUrl("no valid URLs given")
     urls = tuple(sorted(peer_urls))
-    return Member(member_id(urls, "", added_at), urls, is_learner=is_learner)
+    return MemberRecord(member_id(urls, "", added_at), urls, is_learner=is_learner)

@@ -26,7 +26,7 @@ class MalformedMember(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class MemberRecord:
     """A configured member. Its name and client URLs are empty until it has started and published them."""
 
     id: int
@@ -39,7 +39,7 @@ class Member:
     def is_started(self) -> bool:
         return self.name != ""
 
-    def with_attributes(self, name: str, client_urls: Iterable[str]) -> Member:
+    def with_attributes(self, name: str, client_urls: Iterable[str]) -> MemberRecord:
         return replace(self, name=name, client_urls=tuple(client_urls))
 
 
@@ -47,7 +47,7 @@ class Member:
 class ChangeContext:
     """The content of `ConfChange.context`: a member, and whether the change promotes a learner."""
 
-    member: Member
+    member: MemberRecord
     is_promote: bool = False
 
 
@@ -57,7 +57,7 @@ def go_json(value: object) -> bytes:
     return text.translate(_GO_ESCAPES).encode("utf-8", "replace")
 
 
-def member_fields(member: Member) -> dict[str, object]:
+def member_fields(member: MemberRecord) -> dict[str, object]:
     """Return the JSON fields in Go's order. As in Go, missing peer URLs (in a promotion) become null."""
     fields: dict[str, object] = {
         "id": member.id,
@@ -72,20 +72,20 @@ def member_fields(member: Member) -> dict[str, object]:
     return fields
 
 
-def encode_member(member: Member) -> bytes:
+def encode_member(member: MemberRecord) -> bytes:
     return go_json(member_fields(member))
 
 
-def decode_member(data: bytes) -> Member:
+def decode_member(data: bytes) -> MemberRecord:
     return member_from_fields(load_object(data))
 
 
-def encode_members(members: Iterable[Member]) -> bytes:
+def encode_members(members: Iterable[MemberRecord]) -> bytes:
     """Encode the array of `GET /members`, sorted by id, without the final newline."""
     return go_json([member_fields(member) for member in sorted(members, key=lambda member: member.id)])
 
 
-def decode_members(data: bytes) -> list[Member]:
+def decode_members(data: bytes) -> list[MemberRecord]:
     """Decode the array of `GET /members`. Raises MalformedMember if it is invalid or empty."""
     array = load_json(data)
     if not isinstance(array, list) or not array:
@@ -128,7 +128,7 @@ def without_nulls(fields: Mapping[str, object]) -> dict[str, object]:
     return {key: value for key, value in fields.items() if value is not None}
 
 
-def member_from_fields(fields: object) -> Member:
+def member_from_fields(fields: object) -> MemberRecord:
     if not isinstance(fields, dict):
         raise MalformedMember(f"a JSON {type(fields).__name__} instead of a member")
     fields = without_nulls(fields)
@@ -141,7 +141,9 @@ def member_from_fields(fields: object) -> Member:
         raise MalformedMember(f"isLearner is {is_learner!r}")
     if not isinstance(name, str):
         raise MalformedMember(f"name is {name!r}")
-    return Member(id_, string_list(fields, "peerURLs"), name, string_list(fields, "clientURLs"), is_learner)
+    return MemberRecord(
+        id_, string_list(fields, "peerURLs"), name, string_list(fields, "clientURLs"), is_learner
+    )
 
 
 def string_list(fields: Mapping[str, object], key: str) -> tuple[str, ...]:

@@ -21,7 +21,7 @@ from etcdpy.state.cluster.ids import format_id, parse_id
 from etcdpy.state.cluster.member import (
     ChangeContext,
     MalformedMember,
-    Member,
+    MemberRecord,
     decode_context,
     decode_member,
     encode_member,
@@ -132,23 +132,23 @@ class Membership:
         self.learners_max = learners_max
         self.observer: MembershipObserver | None = None
         self._buckets = buckets
-        self._members: dict[int, Member] = {}
+        self._members: dict[int, MemberRecord] = {}
         self._removed: set[int] = set()
         self.cluster_version: Version | None = None
         self.downgrade: Downgrade | None = None
         self.reload()
 
     @property
-    def members(self) -> list[Member]:
+    def members(self) -> list[MemberRecord]:
         """All members, sorted by id."""
         return [self._members[member_id] for member_id in sorted(self._members)]
 
     @property
-    def voters(self) -> list[Member]:
+    def voters(self) -> list[MemberRecord]:
         return [member for member in self.members if not member.is_learner]
 
     @property
-    def learners(self) -> list[Member]:
+    def learners(self) -> list[MemberRecord]:
         return [member for member in self.members if member.is_learner]
 
     @property
@@ -160,7 +160,7 @@ class Membership:
         """Whether the cluster may include members that run etcd 3.5."""
         return self.cluster_version is None or self.cluster_version < _FIRST_WITHOUT_3_5
 
-    def get(self, member_id: int) -> Member | None:
+    def get(self, member_id: int) -> MemberRecord | None:
         return self._members.get(member_id)
 
     def __contains__(self, member_id: int) -> bool:
@@ -202,7 +202,7 @@ class Membership:
         if change.type == ConfChangeType.UPDATE_NODE:
             self._check_urls(self._context_of(change).member.peer_urls, except_id=change.node_id)
 
-    def apply(self, change: ConfChange) -> Member:
+    def apply(self, change: ConfChange) -> MemberRecord:
         """Check and apply a change. Return the changed or removed member. Raises MembershipError."""
         self.check(change)
         member = self._apply(change)
@@ -210,7 +210,7 @@ class Membership:
             self.observer.configuration_changed(change)
         return member
 
-    def _apply(self, change: ConfChange) -> Member:
+    def _apply(self, change: ConfChange) -> MemberRecord:
         if change.type == ConfChangeType.REMOVE_NODE:
             return self._remove(change.node_id)
         context = self._context_of(change)
@@ -296,13 +296,13 @@ class Membership:
         if state.version is not None:
             self.set_cluster_version(str(state.version))
 
-    def _save(self, member: Member) -> Member:
+    def _save(self, member: MemberRecord) -> MemberRecord:
         assert member.id, "member without id"
         self._members[member.id] = member
         self._buckets.put(Bucket.MEMBERS, format_id(member.id).encode(), encode_member(member))
         return member
 
-    def _remove(self, member_id: int) -> Member:
+    def _remove(self, member_id: int) -> MemberRecord:
         member = self._members[member_id]
         self._delete(member_id)
         self._remember_removed(member_id)
@@ -322,7 +322,7 @@ class Membership:
             raise MalformedMember(f"change of node {change.node_id:x} with member {context.member.id:x}")
         return context
 
-    def _check_add(self, member: Member, kind: ConfChangeType) -> None:
+    def _check_add(self, member: MemberRecord, kind: ConfChangeType) -> None:
         if member.id in self._members:
             raise MemberExists
         self._check_urls(member.peer_urls)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from etcdpy.state.cluster.ids import format_id, parse_id
 from etcdpy.state.cluster.member import (
     MalformedMember,
-    Member,
+    MemberRecord,
     go_json,
     load_object,
     member_from_fields,
@@ -39,7 +39,7 @@ class MalformedStore(ValueError):
 class ClusterState:
     """The membership in a dump: members by id, ids of removed members, and the cluster version."""
 
-    members: Mapping[int, Member] = field(default_factory=dict)
+    members: Mapping[int, MemberRecord] = field(default_factory=dict)
     removed: frozenset[int] = frozenset()
     version: Version | None = None
 
@@ -121,7 +121,7 @@ def decode_request(method: str, path: str, value: str) -> PublishedAttributes | 
     raise MalformedStore(f"v2 request {method} {path} has no meaning here")
 
 
-def _member_node(member: Member) -> dict[str, object]:
+def _member_node(member: MemberRecord) -> dict[str, object]:
     path = f"/0/{MEMBERS}/{format_id(member.id)}"
     raft_fields: dict[str, object] = {"peerURLs": list(member.peer_urls)}
     if member.is_learner:
@@ -156,7 +156,7 @@ def _node(path: str, value: str, children: dict[str, object] | None) -> dict[str
     }
 
 
-def _load_member(item: tuple[str, object]) -> tuple[int, Member]:
+def _load_member(item: tuple[str, object]) -> tuple[int, MemberRecord]:
     name, node = item
     member_id = parse_id(name)
     leaves = _children(node)

@@ -18,7 +18,7 @@ from etcdpy.raft.messages import Message
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space_report import has_room
-from etcdpy.state.cluster import Member
+from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation import backups, bulk
@@ -129,7 +129,9 @@ class Simulator:
     def _add_machine(self, added: pb.Member, members: list[pb.Member]) -> None:
         """Start a member that has been added to the cluster."""
         name = f"m{len(self.raft_checker.durable) + 1}"
-        known = [Member(one.ID, tuple(one.peerURLs), one.name, is_learner=one.isLearner) for one in members]
+        known = [
+            MemberRecord(one.ID, tuple(one.peerURLs), one.name, is_learner=one.isLearner) for one in members
+        ]
         local = next(member for member in known if member.id == added.ID)
         cluster = Cluster(self._cluster_id, tuple(known), local)
         self._make_machine(cluster, name, "existing").boot()

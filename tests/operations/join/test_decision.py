@@ -22,7 +22,7 @@ from etcdpy.operations.join.decision import (
     Wait,
     decide,
 )
-from etcdpy.state.cluster import Member
+from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 
@@ -30,7 +30,7 @@ CLUSTER = 0xC1
 
 
 def member(number, **changes):
-    started = Member(number, (f"http://m{number}:2380",), f"m{number}", (f"http://m{number}:2379",))
+    started = MemberRecord(number, (f"http://m{number}:2380",), f"m{number}", (f"http://m{number}:2379",))
     return replace(started, **changes)
 
 

@@ -15,7 +15,7 @@ from etcdpy.server.force_flag import ONCE_NAME, WARNING_INTERVAL_S, ForceFlag, i
 from etcdpy.server.member import Identity
 from etcdpy.server.startup.bootstrap import StoredCluster
 from etcdpy.state.cluster.founding import FoundingReport, Stage
-from etcdpy.state.cluster.member import Member, encode_member
+from etcdpy.state.cluster.member import MemberRecord, encode_member
 from etcdpy.testing.simulation.disk import SimDisk
 
 CLUSTER = 0xAB
@@ -46,13 +46,14 @@ def test_only_a_voter_with_our_data_counts(answer, members_of, is_found, monkeyp
     async def respond(request):
         if request.path == "/members" and members_of:
             return web.Response(
-                body=b"[%b]" % encode_member(Member(2, ())), headers={"X-Etcd-Cluster-ID": f"{members_of:x}"}
+                body=b"[%b]" % encode_member(MemberRecord(2, ())),
+                headers={"X-Etcd-Cluster-ID": f"{members_of:x}"},
             )
         return web.Response(status=answer[0], body=answer[1])
 
     async def scenario():
         async with RawTestServer(respond) as server, asyncio.timeout(60):
-            voter, client = Member(2, (f"http://127.0.0.1:{server.port}",)), HttpClient()
+            voter, client = MemberRecord(2, (f"http://127.0.0.1:{server.port}",)), HttpClient()
             stored = StoredCluster(Identity(1, CLUSTER), 5, [voter])
             assert await force_check._find_voter_with_data(client, stored) == (voter if is_found else None)
             await client.close()
@@ -65,7 +66,7 @@ def test_a_voter_with_which_the_handshake_fails_counts(monkeypatch):
         raise ssl.SSLError(1, "certificate has expired")
 
     monkeypatch.setattr(force_check, "WAIT_S", 5)
-    voter = Member(2, ("https://127.0.0.1:1",))
+    voter = MemberRecord(2, ("https://127.0.0.1:1",))
     stored = StoredCluster(Identity(1, CLUSTER), 5, [voter])
     assert asyncio.run(force_check._find_voter_with_data(SimpleNamespace(request=request), stored)) == voter
 

@@ -19,7 +19,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.operations.join.cluster_api import ClusterApi
 from etcdpy.operations.join.founding import founding_cluster
 from etcdpy.server.startup.bootstrap import DataDirectoryError
-from etcdpy.state.cluster import Member, Url
+from etcdpy.state.cluster import MemberRecord, Url
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.testing.ports import free_ports
 
@@ -94,7 +94,7 @@ def test_check_of_the_settings_knows_the_flag(tmp_path):
 def test_credentials_go_only_to_advertised_urls_like_those_of_the_flag():
     urls = ("https://b:2379", "http://b:2379", "https://localhost:2379", "https://0.0.0.0:2379", "invalid")
     api = ClusterApi(load(["--join=https://a:2379"], {}, []))
-    assert api.usable_urls([Member(1, client_urls=urls)]) == ["https://b:2379"]
+    assert api.usable_urls([MemberRecord(1, client_urls=urls)]) == ["https://b:2379"]
 
 
 def member_settings(directory, name, **changes):
