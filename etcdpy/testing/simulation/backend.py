@@ -235,7 +235,8 @@ class MemoryBackend:
         """Do nothing, because the simulation ends when a member fails."""
 
     def abandon(self) -> None:
-        """Do nothing: there is no file to close."""
+        """Fail what is pending, like the real backend. There is no file to close."""
+        self.retire()
 
     def retire(self) -> None:
         """Fail all pending flushes and defragmentations, because another database replaced this one."""
