@@ -6,11 +6,13 @@ from itertools import pairwise
 import pytest
 
 from etcdpy.operations.backup.archiver.environment import ArchiverLimits
+from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
 from etcdpy.operations.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.segment import list_segments
+from etcdpy.testing.simulation import backups
 from etcdpy.testing.simulation.machine import EPOCH_S, Process
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
@@ -137,6 +139,22 @@ def test_a_member_that_has_stopped_does_not_continue_its_round():
     cluster.run_for(10.0)
     assert machine.process.member.is_stopped
     assert len(cluster.timeline().segments) == segments
+
+
+def test_a_member_that_stops_before_the_first_step_of_a_task_opens_no_snapshot(monkeypatch):
+    """A snapshot flushes the database, which after a failure may hold half of an entry."""
+    opened, start = [], Lifecycle.start
+
+    def start_and_stop(*arguments):
+        start(*arguments)
+        cluster.machines[0].process.member.stop()
+
+    monkeypatch.setattr(Lifecycle, "start", start_and_stop)
+    monkeypatch.setattr(backups, "_open_snapshot", lambda process, done: opened.append(done))
+    cluster = ArchivedCluster(1)
+    cluster.start().run_for(5.0)
+    assert cluster.machines[0].process.member.is_stopped
+    assert opened == []
 
 
 def test_two_uploaders_write_no_overlapping_segments():

@@ -94,7 +94,7 @@ class Environment:
     async def wait(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> T:
         """Call `start` with a callback, and return the result or raise the error that the callback receives.
 
-        If the member has stopped meanwhile, the task is cancelled, because the member's state may be invalid.
+        If the member has stopped, before or meanwhile, the task is cancelled: its state may be invalid.
         """
         # A future would keep the error, whose traceback refers to the callback: a reference cycle.
         outcome: list[Any] = []
@@ -104,8 +104,9 @@ class Environment:
             outcome.extend((result, error))
             ended.set()
 
-        start(done)
-        await ended.wait()
+        if not self.member.is_stopped:
+            start(done)
+            await ended.wait()
         if self.member.is_stopped:
             raise asyncio.CancelledError
         if outcome[1] is not None:
