@@ -26,14 +26,21 @@ MOVED: Final = {
     **_into("commands", "cli commandline config_check container ctl proxy utl"),
     **_into("operations", "backup console doctor join tracing"),
     **_into("api", "peer rpc v2"),
-    "etcdpy.rpc.grpc.http2_calls": "etcdpy.api.rpc.port.http2_calls",
-    "etcdpy.rpc.grpc.http2_requests": "etcdpy.api.rpc.port.http2_requests",
+    # `from etcdpy.rpc.grpc import http2_calls` looks for the module under the package's new name.
+    **{
+        f"{package}.{old}": new
+        for package in ("etcdpy.rpc.grpc", "etcdpy.api.rpc.grpc")
+        for old, new in (
+            ("http2_calls", "etcdpy.api.rpc.port.http2_calls"),
+            ("http2_requests", "etcdpy.api.rpc.port.http2_requests"),
+            ("response_encoding", "etcdpy.proto.wire.responses"),
+        )
+    },
     **_into("net", "http1 http2 srv_records tls"),
     **_into("config", "logs process"),
     **_into("state", "auth cluster lease mvcc usage"),
     **_into("storage", "backend bolt wal"),
     **_into("proto", "wire"),
-    "etcdpy.rpc.grpc.response_encoding": "etcdpy.proto.wire.responses",
     "etcdpy.server.apply.fast_requests": "etcdpy.proto.wire.fast_requests",
     "etcdpy.server.apply.lenient_decoder": "etcdpy.proto.wire.lenient_decoder",
     **_into("foundation", "compilation deprecated durations escaping fsync interruption memory metrics"),

@@ -64,6 +64,12 @@ assert Engine is etcdpy.net.http2.engine.Engine
     assert "<string>:3: DeprecationWarning: etcdpy.wal is deprecated" in python("-c", code).stderr
 
 
+def test_each_module_imports_from_its_old_package():
+    """`from package import module` looks for the module under the package's new name."""
+    moved = [name.rpartition(".") for name in MODULES if name in MOVED]
+    python("-c", "\n".join(f"from {package} import {module}" for package, _, module in moved))
+
+
 @pytest.mark.parametrize("name", ["etcdpy.missing", "etcdpy.state.mvcc.missing", "etcdpy.client.lockx"])
 def test_other_names_are_not_found(name):
     assert new_path(name) is None
