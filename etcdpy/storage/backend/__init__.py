@@ -23,7 +23,7 @@ Read `layers` first, then `backend`.
 
     layers          reads and writes across the two batches and LMDB
     backend         opening, closing and flushing, also on a full disk
-    flush_schedule  when a flush is due
+    flush_schedule  when a flush is due, and who waits for it
     committer       the thread that writes a batch to LMDB
     buckets         the list of buckets
     environment     creating, locking and mapping the file; `file_check` checks it for damage first

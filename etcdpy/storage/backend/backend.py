@@ -22,16 +22,7 @@ import lmdb
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
-from etcdpy.storage.backend.committer import (
-    Committer,
-    Done,
-    Job,
-    call_all,
-    ignore,
-    put_rows,
-    write_batch,
-    write_in_parts,
-)
+from etcdpy.storage.backend.committer import Committer, Done, ignore, put_rows, write_batch, write_in_parts
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.defragmenter import Defragmenter
 from etcdpy.storage.backend.environment import MAP_BYTES, Database
@@ -45,7 +36,7 @@ from etcdpy.storage.backend.errors import (
     translate,
 )
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
-from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushSchedule
+from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushQueue, FlushSchedule
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK, Row, put_long
 from etcdpy.storage.backend.metrics import BackendMetrics
@@ -87,15 +78,10 @@ class Backend(Layers):
         self.failure: BackendError | None = None
         """The error that has stopped all writes, or None."""
         self._closed = False
-        self._flushing = False
-        self._flush_job: Job | None = None
+        self._flushes = FlushQueue()
         self._spare = Spare(path.parent)
-        self._pages_in_use: int | None = None  # counted on demand, once per flush
-        self._waiting: list[Done] = []
         self.waits_for_room = False
         self.lack_of_room: VolumeFull | None = None
-        self._postponed: Done | None = None  # callback of the flush that waits for `retry_flush`
-        self._impatient: list[Done] = []  # callbacks passed to `flush_unless_full`
         self.flushed_batches = 0
         """Number of batches flushed so far."""
         self._observer: Callable[[Database], None] | None = None
@@ -202,17 +188,17 @@ class Backend(Layers):
 
     @property
     def is_flushing(self) -> bool:
-        return self._flushing
+        return self._flushes.is_active
 
     def should_flush(self, now: float) -> bool:
         """Whether a flush is due: after enough operations, or after the interval if anything has changed.
 
         If the result is True, the caller must flush now, because this call restarts the interval.
         """
-        if self._flushing or self.failure is not None:
+        if self._flushes.is_active or self.failure is not None:
             return False
         operations = self._open.shelved  # inlines `Batch.operations`
-        for values in self._open_values:
+        for values in self._open.values:
             operations += len(values)
         return self._schedule.is_due(now, operations, self.consistent_index)
 
@@ -225,8 +211,8 @@ class Backend(Layers):
         """
         if self.failure is not None:
             done(self.failure)
-        elif self._flushing:
-            self._waiting.append(done)
+        elif self._flushes.is_active:
+            self._flushes.waiting.append(done)
         elif self._committer is None:
             with suppress(BackendError):  # the error becomes `failure`
                 self.flush_sync()
@@ -237,17 +223,10 @@ class Backend(Layers):
 
     def flush_unless_full(self, done: Done) -> None:
         """Like `flush`, but if the disk is full, call `done` with that error instead of waiting."""
-        if self._postponed is not None and self.failure is None:
+        if self._flushes.postponed is not None and self.failure is None:
             done(self.lack_of_room)
-            return
-
-        def flushed(error: BackendError | None) -> None:
-            if done in self._impatient:
-                self._impatient.remove(done)
-                done(error)
-
-        self._impatient.append(done)
-        self.flush(flushed)
+        else:
+            self.flush(self._flushes.add_impatient(done))
 
     def flush_before_staging(self, done: Done) -> None:
         """Empty the open batch by flushing it or, on a full disk, by merging it into the frozen batch."""
@@ -256,7 +235,7 @@ class Backend(Layers):
             if error is not None and error is self.lack_of_room:
                 self._frozen.extend(self._open)
                 self._frozen.seal(self.consistent_index, self.consistent_term)
-                self._set_batches(Batch(), self._frozen)
+                self._open = Batch()
                 error = None
             done(error)
 
@@ -264,20 +243,20 @@ class Backend(Layers):
 
     def retry_flush(self) -> None:
         """Retry the flush that hit a full disk. Do nothing if an attempt is in progress."""
-        done, self._postponed = self._postponed, None
+        done, self._flushes.postponed = self._flushes.postponed, None
         if done is not None:
             self._submit_frozen(done)
 
     def stop_waiting(self) -> None:
         """Fail the backend if a flush is waiting for disk space. Do nothing during a retry."""
-        if self._postponed is not None and self._flush_job is not None:
-            self.fail(self._flush_job.error or BackendError("the database cannot be written"))
+        if self._flushes.postponed is not None and self._flushes.job is not None:
+            self.fail(self._flushes.job.error or BackendError("the database cannot be written"))
 
     def _submit_frozen(self, done: Done) -> None:
         assert self._committer is not None, "a backend without a committer writes at once"
         frozen = self._frozen
         write = self._writer() if self.failure is None else _skip
-        self._flush_job = self._committer.submit(
+        self._flushes.job = self._committer.submit(
             lambda: write(frozen), lambda error: self._flushed(frozen, done, error)
         )
 
@@ -317,11 +296,11 @@ class Backend(Layers):
             raise self.failure
         if self._committer is not None:
             self._committer.drain()
-        if self._flushing:
+        if self._flushes.is_active:
             # The committer has written the frozen batch, but reports that through the event loop, which may
             # have stopped. Finish the flush here. If the report still arrives, it only runs the callbacks.
-            assert self._flush_job is not None, "only the committer leaves a flush unfinished"
-            error = self._flush_job.error
+            assert self._flushes.job is not None, "only the committer leaves a flush unfinished"
+            error = self._flushes.job.error
             self._finish_flush(error)
             if error is not None:
                 raise error
@@ -351,14 +330,13 @@ class Backend(Layers):
         self._freeze()
         if kept is not None:
             self._open.exchange(self._frozen, kept)
-            self._set_batches(self._open, self._frozen)
         self._reader.close()  # lets each transaction reuse the pages that earlier ones freed
         self._write_now(lambda batch: write_in_parts(self.database, batch))
 
     def append(self, bucket: int, rows: list[Row]) -> None:
         """Write sorted rows directly, bypassing the batch, to fill a new file. Raises BackendError."""
         assert self._committer is None, "only the committer thread may write"
-        assert not self._open_values[bucket], f"bucket {bucket} has unflushed changes"
+        assert not self._open.values[bucket], f"bucket {bucket} has unflushed changes"
         if not rows:
             return
         database = self.database
@@ -386,37 +364,34 @@ class Backend(Layers):
 
     def _freeze(self) -> None:
         """Freeze the open batch for writing, and start a new open batch."""
-        assert not self._flushing, "one batch is written at a time"
-        self._set_batches(Batch(), self._open)
+        assert not self._flushes.is_active, "one batch is written at a time"
+        self._open, self._frozen = Batch(), self._open
         self._frozen.seal(self.consistent_index, self.consistent_term)
-        self._flushing = True
+        self._flushes.is_active = True
 
     def _flushed(self, batch: Batch, done: Done, error: BackendError | None) -> None:
         """Handle the committer's result: finish the flush, call `done`, and start any queued flush."""
         error = self.failure or error
-        if batch is self._frozen and self._flushing:
+        if batch is self._frozen and self._flushes.is_active:
             if self.waits_for_room and self.failure is None and isinstance(error, VolumeFull):
                 self._postpone(done)
                 return
             self._finish_flush(error)
         done(error)
-        if self._waiting and not self._flushing:
-            waiting, self._waiting = self._waiting, []
-            self.flush(lambda failure: call_all(waiting, failure))
+        if self._flushes.waiting and not self._flushes.is_active:
+            self.flush(self._flushes.take_waiting())
 
     def _postpone(self, done: Done) -> None:
         """Suspend a flush that hit a full disk until `retry_flush` is called."""
-        self._postponed = done
         self.lack_of_room = VolumeFull(
             f"{self.path.parent}: no space for the database. Its latest changes are safe in the log, "
             "and are written when some space is freed"
         )
-        impatient, self._impatient = self._impatient, []
-        call_all(impatient, self.lack_of_room)
+        self._flushes.postpone(done, self.lack_of_room)
 
     def _finish_flush(self, error: BackendError | None) -> None:
         """Drop the flushed batch and renew the reader. On an error, fail the backend instead."""
-        self._flushing = False
+        self._flushes.is_active = False
         self.lack_of_room = None
         if error is not None:
             self.fail(error)
@@ -425,7 +400,7 @@ class Backend(Layers):
         self.flushed_batches += 1
         if self._committer is not None and self._frozen.operations > OPERATIONS_MAX:
             self._committer.submit(self._frozen.discard, ignore)
-        self._set_batches(self._open, Batch())
+        self._frozen = Batch()
         self._renew_reader()
 
     def fail(self, error: BackendError) -> None:
@@ -467,9 +442,7 @@ class Backend(Layers):
     @property
     def size_in_use_bytes(self) -> int:
         """Total size of the pages that contain data, excluding free pages."""
-        if self._pages_in_use is None:
-            self._pages_in_use = self._reader.pages_in_use()
-        return self._pages_in_use * self.database.page_bytes
+        return self._reader.pages_in_use() * self.database.page_bytes
 
     @property
     def defragmented_bytes(self) -> int:
@@ -508,13 +481,13 @@ class Backend(Layers):
     def _renew_reader(self) -> None:
         """Start a new read transaction on the latest state of the file, and update the sizes."""
         self._reader.close()
-        self._read_from(self.database)
+        self._reader = self.database.reader()
+        self._read = self._reader.read
         self._read_sizes()
         if self._observer is not None:
             self._observer(self.database)
 
     def _read_sizes(self) -> None:
-        self._pages_in_use = None
         self.size_bytes = self.database.size_bytes
         tally = self.database.tally
         self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes

@@ -1,6 +1,9 @@
-"""Decide when the open batch is flushed: after enough operations or time, and not too often."""
+"""Decide when the open batch is flushed, and track the callers that wait for a flush."""
 
 from typing import Final
+
+from etcdpy.storage.backend.committer import Done, Job, call_all
+from etcdpy.storage.backend.errors import BackendError
 
 # A write to a random key in a large store dirties one or two pages; larger batches dirty fewer per write. So
 # the committer pauses after each batch for this multiple of the batch's write time. The pause is capped,
@@ -12,7 +15,7 @@ OPERATIONS_MAX: Final = 100_000
 
 
 class FlushSchedule:
-    """The timing of one backend's flushes. A slow disk leads to longer pauses and larger batches.
+    """Flushes after enough operations or time. A slow disk leads to longer pauses and larger batches.
 
     Attributes:
         flushed_index: the consistent index that is on disk.
@@ -39,3 +42,34 @@ class FlushSchedule:
     def record_write(self, duration_s: float) -> None:
         """Set the pause after a batch whose write took `duration_s`."""
         self._pause_s = min(PAUSE_RATIO * duration_s, PAUSE_S_MAX)
+
+
+class FlushQueue:
+    """The flush in progress, and the callbacks that wait for it or for the next one. Each is called once."""
+
+    def __init__(self) -> None:
+        self.is_active = False
+        self.job: Job | None = None
+        self.waiting: list[Done] = []  # callbacks of the next flush
+        self.postponed: Done | None = None  # callback of the flush that waits for `retry_flush`
+        self._impatient: list[Done] = []  # callbacks passed to `flush_unless_full`
+
+    def take_waiting(self) -> Done:
+        waiting, self.waiting = self.waiting, []
+        return lambda error: call_all(waiting, error)
+
+    def add_impatient(self, done: Done) -> Done:
+        """Return a flush callback that calls `done`, unless `postpone` has called it already."""
+
+        def flushed(error: BackendError | None) -> None:
+            if done in self._impatient:
+                self._impatient.remove(done)
+                done(error)
+
+        self._impatient.append(done)
+        return flushed
+
+    def postpone(self, done: Done, lack_of_room: BackendError) -> None:
+        self.postponed = done
+        impatient, self._impatient = self._impatient, []
+        call_all(impatient, lack_of_room)

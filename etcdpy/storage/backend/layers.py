@@ -9,7 +9,6 @@ All calls must come from one thread. An iterator must be exhausted before the ne
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from operator import itemgetter
-from typing import Any
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.environment import Database
@@ -26,22 +25,23 @@ class Layers:
 
     def __init__(self, database: Database) -> None:
         self._hidden: Batch | None = None  # the inactive open batch while writes are staged
-        self._set_batches(Batch(), Batch())
-        self._read_from(database)
+        self._open, self._frozen = Batch(), Batch()
+        self._reader = database.reader()
+        self._read = self._reader.read
 
     # ---- reads and writes
 
     def get(self, bucket: int, key: bytes) -> bytes | None:
-        value = self._open_values[bucket].get(key, MISSING)
+        value = self._open.values[bucket].get(key, MISSING)
         if value is MISSING:
-            if self._has_shelves:
+            if self._open.shelved or self._frozen.shelved:
                 value = self._changed_value(bucket, key)
             else:
-                value = self._frozen_values[bucket].get(key, MISSING)
+                value = self._frozen.values[bucket].get(key, MISSING)
             if value is MISSING:
                 if 0 < len(key) <= CHUNK:
                     # `Reader.get` is inlined here because this runs for every request.
-                    value = self._read(key, None, self._dbs[bucket])
+                    value = self._read(key, None, self._reader.dbs[bucket])
                 else:
                     value = self._reader.get(bucket, key)
         return value
@@ -54,10 +54,10 @@ class Layers:
 
     def put(self, bucket: int, key: bytes, value: bytes) -> None:
         assert key, "a key has at least one byte"
-        self._open_values[bucket][key] = value
+        self._open.values[bucket][key] = value
 
     def delete(self, bucket: int, key: bytes) -> None:
-        self._open_values[bucket][key] = None
+        self._open.values[bucket][key] = None
 
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
         """Iterate over the keys and values of [start, end) in order. `end=None` means to the last key."""
@@ -171,8 +171,7 @@ class Layers:
         hidden = self._hidden
         assert hidden is not None, "no writes are staged"
         self._open.shelve()
-        self._hidden = self._open
-        self._set_batches(hidden, self._frozen)
+        self._open, self._hidden = hidden, self._open
 
     def end_staging(self) -> None:
         """Make the staged batch, which must be active, the only open batch."""
@@ -181,20 +180,6 @@ class Layers:
         self._hidden = None
 
     # ---- the layers
-
-    def _read_from(self, database: Database) -> None:
-        """Open a reader on the latest state of `database`. The caller must close the previous reader."""
-        self._dbs: list[Any] = database.buckets
-        self._reader = database.reader()
-        self._read = self._reader.read
-
-    def _set_batches(self, open_batch: Batch, frozen: Batch) -> None:
-        """Install the open and frozen batches, and the references into them that `get` caches."""
-        self._open: Batch = open_batch
-        self._frozen: Batch = frozen
-        self._open_values = open_batch.values
-        self._frozen_values = frozen.values
-        self._has_shelves = open_batch.shelved + frozen.shelved > 0
 
     def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
         """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""

@@ -31,21 +31,23 @@ PIECE_KEY_BYTES_MAX: Final = 512 << 10
 # Appending this byte to a key gives the next possible key.
 AFTER: Final = b"\x00"
 
+_PAGE_KINDS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _row_key = itemgetter(0)
 
 
 class Reader:
     """A consistent view of all buckets."""
 
-    __slots__ = ("_closed", "_dbs", "_tails", "_txn", "has_long_keys", "read")
+    __slots__ = ("_closed", "_pages_in_use", "_tails", "_txn", "dbs", "has_long_keys", "read")
 
     def __init__(
         self, env: "lmdb.Environment", dbs: list[Any], tails: Any, closed: Callable[[], None] | None = None
     ) -> None:
         self._closed = closed
         self._txn: Any = env.begin()
-        self._dbs = dbs
+        self.dbs = dbs
         self._tails = tails
+        self._pages_in_use = 0
         self.read: Callable[..., Any] = self._txn.get
         self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
 
@@ -72,14 +74,14 @@ class Reader:
     def get(self, bucket: int, key: bytes) -> bytes | None:
         value: bytes | None
         if len(key) <= CHUNK:
-            value = self.read(key, None, self._dbs[bucket]) if key else None
+            value = self.read(key, None, self.dbs[bucket]) if key else None
         else:
             value = self.read(tail_key(bucket, key), None, self._tails)
         return value
 
     def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
         if not self.has_long_keys:
-            read, db = self.read, self._dbs[bucket]
+            read, db = self.read, self.dbs[bucket]
             return [read(key, None, db) if 0 < len(key) <= CHUNK else None for key in keys]
         return [self.get(bucket, key) for key in keys]
 
@@ -92,7 +94,7 @@ class Reader:
             first_rows: the size of the first list. If it is 0, the lists are also limited by size in bytes.
         """
         is_sized = not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX
-        with self._txn.cursor(self._dbs[bucket]) as cursor:
+        with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
                 return
@@ -119,7 +121,7 @@ class Reader:
     ) -> tuple[list[bytes], bytes | None]:
         """Return the first values of [start, end), and the next start or None. Requires no long keys."""
         values: list[bytes] = []
-        with self._txn.cursor(self._dbs[bucket]) as cursor:
+        with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
                 return values, None
@@ -147,7 +149,7 @@ class Reader:
         The row that reaches `bytes_max` is included. The bucket must have no long keys.
         """
         rows: list[Row] = []
-        with self._txn.cursor(self._dbs[bucket]) as cursor:
+        with self._txn.cursor(self.dbs[bucket]) as cursor:
             if cursor.set_range(start) if start else cursor.first():
                 rows = _take_bytes(cursor.iternext(), rows_max, bytes_max)
         del rows[bisect_left(rows, end, key=_row_key) :]
@@ -160,7 +162,7 @@ class Reader:
     def descend(self, bucket: int, start: bytes, end: bytes) -> Iterator[Row]:
         """Iterate over the rows of [start, end) in reverse. The bucket must have no long keys."""
         assert max(len(start), len(end)) <= CHUNK, f"bounds of {len(start)} and {len(end)} bytes"
-        with self._txn.cursor(self._dbs[bucket]) as cursor:
+        with self._txn.cursor(self.dbs[bucket]) as cursor:
             found = cursor.prev() if cursor.set_range(end) else cursor.last()
             while found and cursor.key() >= start:
                 yield cursor.item()
@@ -172,29 +174,28 @@ class Reader:
 
     def last(self, bucket: int) -> Row | None:
         """Return the last row of a bucket without long keys."""
-        with self._txn.cursor(self._dbs[bucket]) as cursor:
+        with self._txn.cursor(self.dbs[bucket]) as cursor:
             return cursor.item() if cursor.last() else None
 
     def entries(self, bucket: int) -> int:
         """Return the number of rows of a bucket. Long keys with the same first chunk count as one."""
-        return int(self._txn.stat(self._dbs[bucket])["entries"])
+        return int(self._txn.stat(self.dbs[bucket])["entries"])
 
     def table_bytes(self, bucket: int) -> int:
         """Return the size of the pages of a bucket."""
-        return table_bytes(self._txn, self._dbs[bucket])
+        return table_bytes(self._txn, self.dbs[bucket])
 
     def overflow_bytes(self, bucket: int) -> int:
         """Return the size of a bucket's overflow pages, which hold its large values."""
-        stat = self._txn.stat(self._dbs[bucket])
+        stat = self._txn.stat(self.dbs[bucket])
         return int(stat["overflow_pages"] * stat["psize"])
 
     def pages_in_use(self) -> int:
-        """Return the number of pages in use, including the two meta pages."""
-        total = 2
-        for db in (*self._dbs, self._tails):
-            stat = self._txn.stat(db)
-            total += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
-        return total
+        """Return the number of pages in use, including the two meta pages. They are counted only once."""
+        if not self._pages_in_use:
+            stats = [self._txn.stat(db) for db in (*self.dbs, self._tails)]
+            self._pages_in_use = 2 + sum(stat[kind] for stat in stats for kind in _PAGE_KINDS)
+        return self._pages_in_use
 
 
 def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES_MAX) -> list[Row]:
