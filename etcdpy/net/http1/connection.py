@@ -32,7 +32,6 @@ class ServerConnection(FlowControl):
     def __init__(self, server: HttpServer, on_closed: Callable[[ServerConnection], None]) -> None:
         self._server = server
         self.limits = server.limits
-        self._loop = server.loop
         self._on_closed = on_closed
         self.transport: asyncio.Transport
         self._parser: HttpRequestParser | None = None  # set only while connected (reference cycle)
@@ -54,7 +53,7 @@ class ServerConnection(FlowControl):
         self._is_half_closed = False
         self._is_reading = True
         # Event loop timestamps: when the last request ended, an incomplete head began, and closing began.
-        self._idle_since = self._received_at = self._loop.time()
+        self._idle_since = self._received_at = self._server.loop.time()
         self._head_since: float | None = None
         self._closed_at: float | None = None
         self._progress = WriteProgress(self._idle_since)
@@ -69,7 +68,7 @@ class ServerConnection(FlowControl):
 
     def data_received(self, data: bytes) -> None:
         """Called by the event loop with received bytes."""
-        self._received_at = self._loop.time()
+        self._received_at = self._server.loop.time()
         if self._closed_at is not None:
             return
         if self._raw_body is not None:
@@ -247,7 +246,7 @@ class ServerConnection(FlowControl):
         self._receiving = None
         request.body.end()
         if request.has_response:
-            self._idle_since, self._head_since = self._loop.time(), None
+            self._idle_since, self._head_since = self._server.loop.time(), None
 
     # Responding.
 
@@ -267,7 +266,7 @@ class ServerConnection(FlowControl):
         request, self.current, self._task = self.current, None, None
         if self._closed_at is not None or request is None or self.transport.is_closing():
             return
-        self._idle_since = self._loop.time()
+        self._idle_since = self._server.loop.time()
         self.checks_stalls = True
         if not request.keep_alive or self.is_stopping or not request.status:
             self._close()
@@ -343,7 +342,7 @@ class ServerConnection(FlowControl):
 
     def connection_lost(self, error: Exception | None) -> None:
         """Called by the event loop when the connection is closed. Cancels the current request."""
-        self._closed_at = self._loop.time()
+        self._closed_at = self._server.loop.time()
         self.resume_writing()
         for request in (self.current, self._receiving):
             if request is not None:
@@ -362,7 +361,7 @@ class ServerConnection(FlowControl):
         """
         if self._closed_at is not None:
             return
-        self._closed_at = self._loop.time()
+        self._closed_at = self._server.loop.time()
         is_sending = self._receiving is not None or bool(self._error_response or self._unparsed)
         self._requests.clear()
         self._unparsed = b""

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
+from etcdpy.api.rpc.http.gateway_range import RangeJson
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.api.rpc.grpc.backpressure import Client
-    from etcdpy.api.rpc.http.gateway_range import RangeJson
 
 # Queued stream messages are batched into one write until they reach this size.
 WRITE_BYTES_MAX = 256 * 1024
@@ -33,13 +33,11 @@ class GatewayCall(Call):
     Attributes:
         copies: the memory that a message occupies until it is written, as a multiple of its size.
         range_json: set for a Range RPC, to convert a large response to JSON incrementally.
-        is_converted: whether incremental conversion has started. The queue then holds JSON fragments.
     """
 
     __slots__ = (
         "_changed",
         "_has_request_ended",
-        "_is_above_writable",
         "_long_reply",
         "_outgoing",
         "_outgoing_bytes",
@@ -50,7 +48,6 @@ class GatewayCall(Call):
         "_timer",
         "clock",
         "copies",
-        "is_converted",
         "range_json",
         "transport",
     )
@@ -66,13 +63,11 @@ class GatewayCall(Call):
         super().__init__(path, metadata, peer, deadline, client)
         self.copies = 1
         self.range_json: RangeJson | None = None
-        self.is_converted = False
         self._reserved_bytes = 0
         self._request_bytes = 0
         self._outgoing: deque[bytes] = deque()
         self._outgoing_bytes = 0
-        self._long_reply: BytesIO | None = None
-        self._is_above_writable = False
+        self._long_reply: BytesIO | RangeJson | None = None  # buffers or converts a large response
         self._changed = asyncio.Event()
         self._readable = asyncio.Event()
         self._readable.set()
@@ -100,7 +95,6 @@ class GatewayCall(Call):
         self._outgoing.append(message)
         self._outgoing_bytes += len(message)
         self._reserve(self.copies * self._outgoing_bytes)
-        self._is_above_writable = self._is_above_writable or self._outgoing_bytes > WRITABLE_BYTES
         self._changed.set()
 
     @property
@@ -129,21 +123,21 @@ class GatewayCall(Call):
             self._reserve(self.copies * size)
         else:
             self.counts.sent(size)
-            self.is_converted, self.copies = True, 2  # the second copy is in the transport's buffer
+            self._long_reply, self.copies = self.range_json, 2  # the second copy is in the transport's buffer
 
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
         """Add the next bytes of the response started by `start_long_reply`."""
-        if self._long_reply is not None:
+        if isinstance(self._long_reply, BytesIO):
             self._long_reply.writelines(parts)
-        elif self.range_json is not None and not self.closed and (chunk := b"".join(parts)):
-            self._queue(self.range_json.convert(chunk))
+        elif self._long_reply is not None and not self.closed and (chunk := b"".join(parts)):
+            self._queue(self._long_reply.convert(chunk))
 
     def finish(self) -> None:
         """End the call with status OK, after all queued messages."""
-        if self._long_reply is not None:
+        if isinstance(self._long_reply, BytesIO):
             self.send(self._long_reply.getvalue())
-        elif self.range_json is not None and self.is_converted and not self.closed:
-            self._queue(self.range_json.end())
+        elif self._long_reply is not None and not self.closed:
+            self._queue(self._long_reply.end())
         self._end(RpcError(Code.OK, ""))
 
     def fail(self, error: RpcError) -> None:
@@ -153,7 +147,8 @@ class GatewayCall(Call):
     def _end(self, status: RpcError) -> None:
         if self._status is None:
             self._status = status
-            self._long_reply = None
+            if not self.is_converted:
+                self._long_reply = None
             self.client.shared.stop_receiving(self)
             # Break the reference cycles between the call and the service.
             self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
@@ -196,6 +191,11 @@ class GatewayCall(Call):
         """The final gRPC status. Only valid once the call is closed."""
         assert self._status is not None, f"{self.path} has not ended"
         return self._status
+
+    @property
+    def is_converted(self) -> bool:
+        """Whether incremental conversion has started. The queue then holds JSON fragments."""
+        return isinstance(self._long_reply, RangeJson)
 
     def start_deadline(self) -> None:
         """Start the deadline timer, or fail the call immediately if the deadline has passed."""
@@ -287,9 +287,9 @@ class GatewayCall(Call):
 
     def mark_written(self, messages: list[bytes]) -> None:
         """Subtract written messages from the pending bytes, and notify the service if it may send again."""
+        bytes_before = self._outgoing_bytes
         self._outgoing_bytes -= sum(map(len, messages))
         self._reserve(self.copies * self._outgoing_bytes)
-        if self._is_above_writable and self._outgoing_bytes <= WRITABLE_BYTES:
-            self._is_above_writable = False
-            if self.on_writable is not None and not self.closed:
-                self.on_writable()
+        is_drained = self._outgoing_bytes <= WRITABLE_BYTES < bytes_before
+        if is_drained and self.on_writable is not None and not self.closed:
+            self.on_writable()
