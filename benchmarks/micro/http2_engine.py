@@ -44,7 +44,7 @@ class Echo:
     def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
         if end_stream:
             self.calls += 1
-            self.engine.send_response(stream_id, RESPONSE_HEADERS, REPLY, TRAILERS)
+            self.engine.sender.send_response(stream_id, RESPONSE_HEADERS, REPLY, TRAILERS)
 
     def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
         pass
@@ -63,7 +63,7 @@ def connect() -> Echo:
         PREFACE + encode_frame(4, 0, 0, b"") + encode_frame(4, 1, 0, b"") + encode_window_update(0, 2**30),
         0.0,
     )
-    echo.engine.data_to_send()
+    echo.engine.sender.data_to_send()
     return echo
 
 
@@ -88,7 +88,7 @@ def measure(reads: list[bytes], calls: int) -> float:
     for _ in range(5):
         echo = connect()
         receive = echo.engine.receive_data
-        send = echo.engine.data_to_send
+        send = echo.engine.sender.data_to_send
         start = time.process_time()
         for data in reads:
             receive(data, 1.0)

@@ -12,26 +12,26 @@
 There is one `Engine` per connection. The caller owns the transport and the clock::
 
     engine = Engine(handler, Limits(...), now=loop.time())
-    transport.write(engine.data_to_send())  # our SETTINGS
+    transport.write(engine.sender.data_to_send())  # our SETTINGS
 
     def data_received(data):  # chunks of any size, the preface included
         engine.receive_data(data, loop.time())  # calls the handler; never raises for errors of the peer
         flush()  # with `frames_max`: call it again later, with b"", while `engine.has_more`
 
     def flush():  # after receive_data, after tick, after responses sent from elsewhere
-        transport.write(engine.data_to_send())  # at most about Limits.write_bytes of DATA
+        transport.write(engine.sender.data_to_send())  # at most about Limits.write_bytes of DATA
         if engine.closed or engine.drained:
             transport.close()
-        elif engine.has_output:
+        elif engine.sender.has_output:
             loop.call_soon(flush)  # more is queued; serve other connections in between
 
-    pause_writing   -> engine.pause_writing()
-    resume_writing  -> engine.resume_writing(), flush()
+    pause_writing   -> engine.sender.pause_writing()
+    resume_writing  -> engine.sender.resume_writing(), flush()
     connection_lost -> engine.connection_lost()
     every second    -> engine.tick(loop.time()), flush()
 
-The engine reports events to a `Handler`. The application responds with the methods of `Sender`, and applies
-backpressure with those of `ReceiveWindows`; `Engine` inherits both. WINDOW_UPDATE is queued before the
+The engine reports events to a `Handler`. The application responds through `engine.sender` (a `Sender`),
+and applies backpressure through `engine.windows` (`ReceiveWindows`). WINDOW_UPDATE is queued before the
 handler is called, so a handler that cannot keep up calls ``pause_reading``. A response that ends before its
 request resets the stream with NO_ERROR.
 

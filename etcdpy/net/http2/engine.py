@@ -26,7 +26,7 @@ from etcdpy.net.http2.limits import Limits
 from etcdpy.net.http2.queue_memory import QueueMemory
 from etcdpy.net.http2.receive_windows import ReceiveWindows
 from etcdpy.net.http2.request_cache import RequestCache
-from etcdpy.net.http2.sender import BYTES_UNLIMITED, Stream
+from etcdpy.net.http2.sender import BYTES_UNLIMITED, Sender, Stream
 from etcdpy.net.http2.stalls import StallCheck
 from etcdpy.net.http2.stream_states import StreamState, Verdict, verdict_on
 from etcdpy.proto.wire.integers import read_u32
@@ -41,7 +41,7 @@ FRAMES_UNLIMITED: Final = 1 << 31
 _FrameMethod = Callable[[int, int, bytes, int, int], None]
 
 
-class Engine(ReceiveWindows):
+class Engine:
     """The server side of one HTTP/2 connection. `now` arguments are monotonic time in seconds.
 
     Args:
@@ -51,9 +51,12 @@ class Engine(ReceiveWindows):
     def __init__(
         self, handler: Handler, limits: Limits | None = None, *, now: float, memory: QueueMemory | None = None
     ) -> None:
-        limits = Limits() if limits is None else limits
-        super().__init__(limits, BoundHandler(handler), QueueMemory() if memory is None else memory)
-        self._now = self.received_at = now
+        self._limits = limits = Limits() if limits is None else limits
+        self._handler = BoundHandler(handler)
+        self.sender = Sender(limits, self._handler, QueueMemory() if memory is None else memory)
+        self.windows = ReceiveWindows(limits, self.sender)
+        self._streams = self.sender.streams
+        self.received_at = now
         self.closed = False
         """The connection has ended: write what `data_to_send` still returns, then close the transport."""
         self.fault: ConnectionFault | None = None
@@ -118,16 +121,16 @@ class Engine(ReceiveWindows):
         limits = self._limits
         values = {
             frames.SETTING_MAX_CONCURRENT_STREAMS: limits.streams_max,
-            frames.SETTING_INITIAL_WINDOW_SIZE: self.first_window,
+            frames.SETTING_INITIAL_WINDOW_SIZE: self.windows.first_window,
             frames.SETTING_MAX_FRAME_SIZE: limits.frame_bytes_max,
             frames.SETTING_MAX_HEADER_LIST_SIZE: limits.header_list_bytes_max,
         }
         if limits.header_table_bytes != 4096:
             values[frames.SETTING_HEADER_TABLE_SIZE] = limits.header_table_bytes
-        self._write_control(frames.encode_settings(values))
+        self.sender.write_control(frames.encode_settings(values))
         extra = limits.connection_window_bytes - frames.WINDOW_DEFAULT
         if extra:
-            self._write_control(frames.encode_window_update(0, extra))
+            self.sender.write_control(frames.encode_window_update(0, extra))
 
     # Public interface, used by the application and by the owner of the transport.
 
@@ -144,7 +147,7 @@ class Engine(ReceiveWindows):
     @property
     def drained(self) -> bool:
         """Whether a graceful shutdown is complete, so that the transport can be closed."""
-        return self.is_draining and not self._streams and not self._output
+        return self.is_draining and not self._streams and not self.sender.output
 
     def shutdown(self, now: float) -> None:
         """Start a graceful shutdown (RFC 9113 section 6.8): finish running requests and refuse new ones.
@@ -153,8 +156,8 @@ class Engine(ReceiveWindows):
         """
         if self.closed or self.is_draining or self._shutdown_deadline != inf:
             return
-        self._write_control(frames.encode_goaway(STREAM_ID_MAX, ErrorCode.NO_ERROR))
-        self._write_control(frames.encode_ping(_SHUTDOWN_PING, ack=False))
+        self.sender.write_control(frames.encode_goaway(STREAM_ID_MAX, ErrorCode.NO_ERROR))
+        self.sender.write_control(frames.encode_ping(_SHUTDOWN_PING, ack=False))
         self._shutdown_deadline = now + self._limits.shutdown_seconds
 
     def close(self, code: ErrorCode = ErrorCode.NO_ERROR, reason: str = "") -> None:
@@ -165,7 +168,7 @@ class Engine(ReceiveWindows):
     def connection_lost(self) -> None:
         """End all streams after the transport was closed; `on_reset` is called for each."""
         self.close(ErrorCode.CANCEL, "connection lost")
-        self._output.clear()
+        self.sender.output.clear()
         self._table = self._usual_table = ()  # break the reference cycles through the frame methods
         self._handler.detach()
 
@@ -185,16 +188,16 @@ class Engine(ReceiveWindows):
         self.has_more = False
         if self.closed:
             return
-        self._now = self.received_at = now
+        self.received_at = now
         if self._unparsed:
             data = self._unparsed + data
             self._unparsed = b""
         try:
             if self._preface_left:
                 data = self._take_preface(data)
-            end = self._parse(data, frames_max, self.queued_bytes + response_bytes_max)
+            end = self._parse(data, frames_max, self.sender.queued_bytes + response_bytes_max)
             self._unparsed = data[end:]
-            if self._control_bytes > self._limits.control_bytes_max and self._is_paused:
+            if self.sender.control_bytes > self._limits.control_bytes_max and self.sender.is_paused:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many unread control frames")
         except ConnectionFault as fault:
             self._fail(fault)
@@ -210,18 +213,17 @@ class Engine(ReceiveWindows):
         """
         if self.closed:
             return 0
-        self._now = now
         try:
             self._check_deadlines(now)
             self._check_progress(now, unread_seconds)
         except ConnectionFault as fault:
             self._fail(fault)
-        if unread_seconds == inf or not self.queued_bytes:
+        if unread_seconds == inf or not self.sender.queued_bytes:
             return 0
         unread = self._stalls.unread_streams(self._streams, now, unread_seconds)
         for stream_id in unread:
-            self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM))
-            self._drop_stream(stream_id, StreamState.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
+            self.sender.write_control(frames.encode_rst_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM))
+            self.sender.drop_stream(stream_id, StreamState.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
         return len(unread)
 
     # Timeouts.
@@ -239,13 +241,14 @@ class Engine(ReceiveWindows):
         if self._keepalive.has_timed_out(now, self.received_at):
             raise ConnectionFault(ErrorCode.NO_ERROR, "keepalive PING was not answered in time")
         if self._keepalive.should_ping(now, self.received_at):
-            self._write_control(frames.encode_ping(_KEEPALIVE_PING, ack=False))
+            self.sender.write_control(frames.encode_ping(_KEEPALIVE_PING, ack=False))
 
     def _check_progress(self, now: float, unread_seconds: float) -> None:
         """End the connection of a peer that keeps all its windows closed or does not read its socket."""
-        queued, dequeued = self.queued_bytes, self._dequeued_bytes
-        direct = self._granted_bytes - self._send_window - dequeued
-        if self._stalls.is_stalled(now, queued, dequeued, direct, unread_seconds) and not self._has_reader():
+        sender = self.sender
+        queued, dequeued = sender.queued_bytes, sender.dequeued_bytes
+        direct = sender.granted_bytes - sender.send_window - dequeued
+        if self._stalls.is_stalled(now, queued, dequeued, direct, unread_seconds) and not sender.has_reader():
             self._stalls.has_ended_connection = True
             read = self._stalls.progress(dequeued)
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"{queued} bytes are queued, {read} were read")
@@ -255,7 +258,7 @@ class Engine(ReceiveWindows):
         self._shutdown_deadline = inf
         self.is_draining = True
         self._streams_max = 0
-        self._write_control(frames.encode_goaway(self._last_stream_id, ErrorCode.NO_ERROR))
+        self.sender.write_control(frames.encode_goaway(self._last_stream_id, ErrorCode.NO_ERROR))
 
     # Errors and the end of the connection.
 
@@ -269,28 +272,15 @@ class Engine(ReceiveWindows):
         self.closed = True
         self._unparsed = b""
         self._table = (ignore,) * len(self._usual_table)
-        self._write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
-        self.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full
-        stream_ids = list(self._streams)
-        for stream in self._streams.values():
-            self._drop_queue(stream)
-        self._streams.clear()
-        self._ready.clear()
-        for stream_id in stream_ids:
-            self._handler.on_reset(stream_id, code)
+        self.sender.write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
+        self.sender.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full
+        self.sender.drop_all_streams(code)
 
     def _fail_stream(self, stream_id: int, code: ErrorCode, reason: str) -> None:
         """Reset a stream after a protocol error by the peer. Too many such errors close the connection."""
-        self._floods.count_stream_error(self._now, reason)
-        self._write_control(frames.encode_rst_stream(stream_id, code))
-        self._drop_stream(stream_id, StreamState.RESET_BY_US, code)
-
-    def _drop_stream(self, stream_id: int, state: StreamState, code: int) -> None:
-        self._history.add(stream_id, state)
-        stream = self._streams.pop(stream_id, None)
-        if stream is not None:
-            self._drop_queue(stream)
-            self._handler.on_reset(stream_id, code)
+        self._floods.count_stream_error(self.received_at, reason)
+        self.sender.write_control(frames.encode_rst_stream(stream_id, code))
+        self.sender.drop_stream(stream_id, StreamState.RESET_BY_US, code)
 
     # Parsing.
 
@@ -326,7 +316,7 @@ class Engine(ReceiveWindows):
             else:
                 self._table[min(frame_type, 10)](flags, stream_id, data, start, end)
             position = self._next_frame_start
-            if self.queued_bytes > queued_bytes_max:
+            if self.sender.queued_bytes > queued_bytes_max:
                 self.has_more = not self.closed
                 break
         else:
@@ -346,7 +336,7 @@ class Engine(ReceiveWindows):
         """Return the state of a stream that is not in `_streams`."""
         if stream_id > self._last_stream_id or not stream_id & 1:
             return StreamState.IDLE
-        return self._history.state_of(stream_id)
+        return self.sender.history.state_of(stream_id)
 
     def _accepts(self, frame_type: int, stream_id: int, stream: Stream | None) -> bool:
         """Return whether the stream's state allows this frame type.
@@ -390,9 +380,9 @@ class Engine(ReceiveWindows):
 
     def _on_data(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         length = end - start
-        self._received_bytes += length
-        if self._received_bytes >= self._connection_window_step:
-            self._return_connection_window()
+        self.windows.received_bytes += length
+        if self.windows.received_bytes >= self.windows.connection_window_step:
+            self.windows.return_connection_window()
         if flags & frames.FLAG_PADDED:
             start, end = self._strip(flags & frames.FLAG_PADDED, data, start, end)
         stream = self._streams.get(stream_id)
@@ -401,7 +391,7 @@ class Engine(ReceiveWindows):
             return
         ended = flags & 1
         stream.received_bytes += length
-        if stream.received_bytes >= self._stream_window_step and not self._check_stream_window(
+        if stream.received_bytes >= self.windows.stream_window_step and not self._check_stream_window(
             stream_id, stream, ended
         ):
             return
@@ -413,17 +403,17 @@ class Engine(ReceiveWindows):
             stream.state = _HALF_CLOSED_REMOTE
             self._handler.on_data(stream_id, data[start:end], True)
         elif start == end:
-            self._floods.count_empty_frame(self._now)
+            self._floods.count_empty_frame(self.received_at)
         else:
             self._handler.on_data(stream_id, data[start:end], False)
 
     def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
         """Check the stream's receive window and replenish it if needed. Return False if it is exceeded."""
-        if stream.received_bytes > self._stream_window:
+        if stream.received_bytes > self.windows.stream_window:
             self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
             return False
         if not stream.is_paused and not ended:
-            self._return_stream_window(stream_id, stream)
+            self.windows.return_stream_window(stream_id, stream)
         return True
 
     def _count_content(self, stream_id: int, stream: Stream, length: int, ended: int) -> bool:
@@ -447,7 +437,7 @@ class Engine(ReceiveWindows):
             if flags & 1 or not self._take_whole_request(stream_id, data, start, end):
                 self._take_block(stream_id, flags & 1, data[start:end])
             return
-        self._block = HeaderBlock(self._limits, stream_id, flags & 1, data[start:end], self._now)
+        self._block = HeaderBlock(self._limits, stream_id, flags & 1, data[start:end], self.received_at)
         self._table = self._table_with_only(
             frames.CONTINUATION, self._on_continuation, self._on_interrupted_block
         )
@@ -490,7 +480,7 @@ class Engine(ReceiveWindows):
         ):
             return False
         length_and_type = read_u32(data, position)
-        window = self._peer_window_initial
+        window = self.sender.peer_window_initial
         if length_and_type == 4 << 8 | WINDOW_UPDATE and size - position >= 13 + 9:
             # Clients based on gRPC's C core enlarge the stream's window before they send the body.
             increment = read_u32(data, position + 9)
@@ -510,7 +500,7 @@ class Engine(ReceiveWindows):
             or body_end > size
             or length >> 16
             or length > limits.frame_bytes_max
-            or self._received_bytes + length > limits.connection_window_bytes
+            or self.windows.received_bytes + length > limits.connection_window_bytes
         ):
             return False
         block = data[start:end]
@@ -522,10 +512,10 @@ class Engine(ReceiveWindows):
             self._open_stream(stream_id, 0, headers)
             return True
         self._next_frame_start = body_end
-        self._received_bytes += length
-        if self._received_bytes >= self._connection_window_step:
-            self._return_connection_window()
-        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None, self._now)
+        self.windows.received_bytes += length
+        if self.windows.received_bytes >= self.windows.connection_window_step:
+            self.windows.return_connection_window()
+        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None, self.received_at)
         self._handler.on_request(stream_id, headers, data[body_start:body_end])
         return True
 
@@ -538,7 +528,7 @@ class Engine(ReceiveWindows):
             self._take_trailers(stream_id, ended, self._cache.decoder.decode(block))
             return
         if stream_id - self._last_stream_id > 2:
-            self._history.skip(range(self._last_stream_id + 1, stream_id))
+            self.sender.history.skip(range(self._last_stream_id + 1, stream_id))
         self._last_stream_id = stream_id
         headers = self._cache.exact.get(block) or self._cache.find_similar(block)
         if headers is None:
@@ -555,7 +545,8 @@ class Engine(ReceiveWindows):
             self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length without content")
         else:
             state = _HALF_CLOSED_REMOTE if ended else _OPEN
-            self._streams[stream_id] = Stream(state, self._peer_window_initial, content_bytes, self._now)
+            window = self.sender.peer_window_initial
+            self._streams[stream_id] = Stream(state, window, content_bytes, self.received_at)
             self._handler.on_headers(stream_id, headers, bool(ended))
 
     def _decode_request(self, stream_id: int, block: bytes) -> RequestHeaders | None:
@@ -574,7 +565,7 @@ class Engine(ReceiveWindows):
 
     def _take_trailers(self, stream_id: int, ended: int, fields: list[Field] | None) -> None:
         """Handle HEADERS for a stream id that was used or skipped before: trailers, or an error."""
-        if not stream_id & 1 or self._history.was_skipped(stream_id):
+        if not stream_id & 1 or self.sender.history.was_skipped(stream_id):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"stream {stream_id} cannot be opened")
         stream = self._streams.get(stream_id)
         if not self._accepts(HEADERS, stream_id, stream):
@@ -598,8 +589,8 @@ class Engine(ReceiveWindows):
         """Refuse a new stream. The peer may retry the request elsewhere (section 8.7)."""
         if self.is_draining:
             # No RST_STREAM is needed: the peer has received our GOAWAY.
-            self._history.add(stream_id, StreamState.RESET_BY_US)
-            self._floods.count_empty_frame(self._now)
+            self.sender.history.add(stream_id, StreamState.RESET_BY_US)
+            self._floods.count_empty_frame(self.received_at)
         else:
             self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many concurrent streams")
 
@@ -609,7 +600,7 @@ class Engine(ReceiveWindows):
         """Validate and rate-limit a PRIORITY frame, but ignore its content, as RFC 9113 recommends."""
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
-        self._floods.count_empty_frame(self._now)
+        self._floods.count_empty_frame(self.received_at)
         if end - start != 5:
             if stream_id not in self._streams:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
@@ -623,9 +614,9 @@ class Engine(ReceiveWindows):
         if stream is None:
             self._accepts(RST_STREAM, stream_id, None)
             return
-        if stream.is_reset_wasteful(self._now):
-            self._floods.count_peer_reset(self._now)
-        self._drop_stream(stream_id, StreamState.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
+        if stream.is_reset_wasteful(self.received_at):
+            self._floods.count_peer_reset(self.received_at)
+        self.sender.drop_stream(stream_id, StreamState.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
 
     def _on_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle SETTINGS and its acknowledgement (section 6.5)."""
@@ -638,12 +629,12 @@ class Engine(ReceiveWindows):
                 self._settings_deadline = inf
                 self._cache.decoder.settings_acknowledged()
             else:
-                self._floods.count_empty_frame(self._now)
+                self._floods.count_empty_frame(self.received_at)
             return
         if (end - start) % 6:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid size")
-        self._floods.count_settings(self._now)
-        self._apply_settings(data[start:end])
+        self._floods.count_settings(self.received_at)
+        self.sender.apply_settings(data[start:end])
 
     def _on_push_promise(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> NoReturn:
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "clients cannot push")
@@ -659,11 +650,11 @@ class Engine(ReceiveWindows):
             if payload == _SHUTDOWN_PING and self._shutdown_deadline != inf:
                 self._start_draining()
             elif payload != _KEEPALIVE_PING:
-                self._floods.count_empty_frame(self._now)
+                self._floods.count_empty_frame(self.received_at)
             return
-        self._write_control(frames.encode_ping(payload, ack=True))
-        has_sent, self._has_sent_since_ping = self._has_sent_since_ping, False
-        self._floods.count_ping(self._now, has_sent=has_sent, has_streams=bool(self._streams))
+        self.sender.write_control(frames.encode_ping(payload, ack=True))
+        has_sent, self.sender.has_sent_since_ping = self.sender.has_sent_since_ping, False
+        self._floods.count_ping(self.received_at, has_sent=has_sent, has_streams=bool(self._streams))
 
     def _on_goaway(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Validate a GOAWAY (section 6.8). It has no effect, because a server never opens streams."""
@@ -671,7 +662,7 @@ class Engine(ReceiveWindows):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if end - start < 8:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY has an invalid size")
-        self._floods.count_empty_frame(self._now)
+        self._floods.count_empty_frame(self.received_at)
 
     def _on_window_update(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle WINDOW_UPDATE by enlarging a send window (section 6.9)."""
@@ -679,11 +670,11 @@ class Engine(ReceiveWindows):
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE has an invalid size")
         increment = int.from_bytes(data[start:end], "big") & WINDOW_MAX
         if stream_id == 0:
-            self._send_window += increment
-            self._granted_bytes += increment
+            self.sender.send_window += increment
+            self.sender.granted_bytes += increment
             if not increment:
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
-            if self._send_window > WINDOW_MAX:
+            if self.sender.send_window > WINDOW_MAX:
                 raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
             return
         stream = self._streams.get(stream_id)
@@ -696,8 +687,8 @@ class Engine(ReceiveWindows):
         elif stream.send_window > WINDOW_MAX:
             self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
         elif stream.queued_bytes:
-            self._mark_ready(stream_id, stream)
+            self.sender.mark_ready(stream_id, stream)
 
     def _on_unknown(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Ignore a frame of unknown type (section 4.1), but count it against the flood limit."""
-        self._floods.count_empty_frame(self._now)
+        self._floods.count_empty_frame(self.received_at)

@@ -33,11 +33,11 @@ class Limits:
     connection_window_bytes: int = 16 * 1024 * 1024
     """Receive window of the connection. It allows 1.3 Gbit/s at a round trip of 100 ms."""
     stream_window_bytes: int = 4 * 1024 * 1024
-    """Maximum bytes that may arrive on a stream after `Engine.pause_reading`; more is a stream error."""
+    """Maximum bytes that may arrive on a stream after `pause_reading`; more is a stream error."""
     first_window_bytes: int = 4 * 1024 * 1024
     """Initial receive window of a stream (SETTINGS_INITIAL_WINDOW_SIZE), capped at `stream_window_bytes`.
 
-    `Engine.expect` enlarges the window for one message.
+    `ReceiveWindows.expect` enlarges the window for one message.
     """
 
     # Sending.

@@ -100,9 +100,9 @@ class Stream:
         self.content_bytes_left = content_bytes_left
         """Bytes still expected according to `content-length`; None without that header."""
         self.received_bytes = 0
-        """DATA bytes, including padding, since the last WINDOW_UPDATE. Negative after `Engine.expect`."""
+        """DATA bytes, including padding, since the last WINDOW_UPDATE. Negative after `expect`."""
         self.is_paused = False
-        """Whether WINDOW_UPDATE frames are withheld until `Engine.resume_reading`."""
+        """Whether WINDOW_UPDATE frames are withheld until `ReceiveWindows.resume_reading`."""
         self.has_sent_headers = False
         self.queue: deque[bytes | ChunkedParts] | None = None
         self.offset = 0
@@ -139,12 +139,12 @@ class Sender:
         self._limits = limits
         self._memory = memory
         self._handler = handler
-        self._streams: dict[int, Stream] = {}
-        self._history = StreamHistory()
+        self.streams: dict[int, Stream] = {}
+        self.history = StreamHistory()
         self._encoder = Encoder(table_bytes_max=limits.encoder_table_bytes_max)
-        self._output: list[bytes | memoryview] = []
-        self._control_bytes = 0
-        """Bytes in `_output` that are not DATA."""
+        self.output: list[bytes | memoryview] = []
+        self.control_bytes = 0
+        """Bytes in `output` that are not DATA."""
         self._write_budget_full = limits.write_bytes
         self._write_budget = limits.write_bytes
         """Bytes of DATA that still fit into the next write."""
@@ -152,49 +152,49 @@ class Sender:
         """Streams with queued data and an open window, in round-robin order."""
         self.queued_bytes = 0
         """Total DATA bytes, across all streams, that are waiting for flow control or for the next write."""
-        self._dequeued_bytes = 0
+        self.dequeued_bytes = 0
         """Total DATA bytes taken from the queues since the connection was opened."""
-        self._send_window = frames.WINDOW_DEFAULT
-        self._granted_bytes = frames.WINDOW_DEFAULT
+        self.send_window = frames.WINDOW_DEFAULT
+        self.granted_bytes = frames.WINDOW_DEFAULT
         """Total connection-level send window that the peer has granted so far, in bytes."""
-        self._peer_window_initial = frames.WINDOW_DEFAULT
+        self.peer_window_initial = frames.WINDOW_DEFAULT
         self._peer_frame_bytes_max = frames.FRAME_BYTES_DEFAULT
         self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
         """Largest DATA frame of the fast path; -1 while a table size update must precede the next headers."""
-        self._has_sent_since_ping = False
+        self.has_sent_since_ping = False
         """Whether HEADERS or DATA were sent since the peer's last PING."""
-        self._is_paused = False
+        self.is_paused = False
 
     # The state of the connection.
 
     def pending_bytes(self, stream_id: int) -> int:
         """Return the queued bytes of one stream, 0 if it is closed."""
-        stream = self._streams.get(stream_id)
+        stream = self.streams.get(stream_id)
         return 0 if stream is None else stream.queued_bytes
 
     def is_open(self, stream_id: int) -> bool:
         """Return whether anything can still be sent on the stream."""
-        stream = self._streams.get(stream_id)
+        stream = self.streams.get(stream_id)
         return stream is not None and not stream.is_response_complete
 
     @property
     def has_output(self) -> bool:
         """Whether `data_to_send` would return any bytes."""
-        if self._is_paused:
+        if self.is_paused:
             return False
-        return bool(self._output) or bool(self._ready and self._send_window > 0)
+        return bool(self.output) or bool(self._ready and self.send_window > 0)
 
     @property
     def is_starved(self) -> bool:
         """Whether the connection could send DATA, but all queued data is blocked by stream windows."""
-        return not self._is_paused and self._send_window > 0 and not self._ready
+        return not self.is_paused and self.send_window > 0 and not self._ready
 
-    def _has_reader(self) -> bool:
+    def has_reader(self) -> bool:
         """Return whether some stream is open for sending but has nothing queued, like an idle watch."""
         return (
-            not self._is_paused
-            and self._send_window > 0
-            and any(one.send_window > 0 and not one.queued_bytes for one in self._streams.values())
+            not self.is_paused
+            and self.send_window > 0
+            and any(one.send_window > 0 and not one.queued_bytes for one in self.streams.values())
         )
 
     # Sending responses. Each method returns False if the stream is already closed (after `on_reset`).
@@ -203,13 +203,13 @@ class Sender:
         self, stream_id: int, headers: PreparedHeaders, data: bytes, trailers: PreparedHeaders
     ) -> bool:
         """Send a complete response: headers, body and trailers. This is the fast path for unary RPCs."""
-        stream = self._streams.get(stream_id)
+        stream = self.streams.get(stream_id)
         if stream is None:
             return False
         length = len(data)
         if (
             length > self._write_budget
-            or length > self._send_window
+            or length > self.send_window
             or length > stream.send_window
             or length > self._fast_bytes_max
             or stream.queue is not None
@@ -218,13 +218,13 @@ class Sender:
             self.send_data(stream_id, data)
             return self.send_headers(stream_id, trailers, end_stream=True)
         self._write_budget -= length
-        self._send_window -= length
+        self.send_window -= length
         name = stream_id.to_bytes(4, "big")
         data_prefix = (length << 16).to_bytes(5, "big")  # the frame type (DATA) and the flags are both 0
-        self._output.append(b"%b%b%b%b%b" % (headers.prefix, name, headers.block, data_prefix, name))
-        self._output.append(b"%b%b%b%b" % (data, trailers.end_prefix, name, trailers.block))
-        self._has_sent_since_ping = True
-        del self._streams[stream_id]
+        self.output.append(b"%b%b%b%b%b" % (headers.prefix, name, headers.block, data_prefix, name))
+        self.output.append(b"%b%b%b%b" % (data, trailers.end_prefix, name, trailers.block))
+        self.has_sent_since_ping = True
+        del self.streams[stream_id]
         if not stream.state:  # the state is OPEN
             self._abort_request(stream_id)
         return True
@@ -233,7 +233,7 @@ class Sender:
         self, stream_id: int, headers: PreparedHeaders | HeaderList, end_stream: bool = False
     ) -> bool:
         """Send response headers. With `end_stream`, send trailers or a response without a body."""
-        stream = self._streams.get(stream_id)
+        stream = self.streams.get(stream_id)
         if stream is None:
             return False
         assert not stream.is_response_complete, f"stream {stream_id} was ended before"
@@ -250,7 +250,7 @@ class Sender:
 
     def send_data(self, stream_id: int, data: bytes | Sequence[bytes], end_stream: bool = False) -> bool:
         """Send a part of the response's body, or several consecutive parts. They are not copied."""
-        stream = self._streams.get(stream_id)
+        stream = self.streams.get(stream_id)
         if stream is None:
             return False
         assert not stream.is_response_complete, f"stream {stream_id} was ended before"
@@ -259,7 +259,7 @@ class Sender:
             length  # an empty frame with END_STREAM needs no window
             and (
                 length > self._write_budget
-                or length > self._send_window
+                or length > self.send_window
                 or length > stream.send_window
                 or length > self._peer_frame_bytes_max
             )
@@ -268,16 +268,16 @@ class Sender:
             return True
         if length or end_stream:
             self._write_budget -= length
-            self._control_bytes += frames.HEADER_BYTES
-            self._send_window -= length
+            self.control_bytes += frames.HEADER_BYTES
+            self.send_window -= length
             stream.send_window -= length
             flags = FLAG_END_STREAM if end_stream else 0
-            self._output.append((length << 16 | flags).to_bytes(5, "big") + stream_id.to_bytes(4, "big"))
+            self.output.append((length << 16 | flags).to_bytes(5, "big") + stream_id.to_bytes(4, "big"))
             if isinstance(data, bytes):
-                self._output.append(data)
+                self.output.append(data)
             else:
-                self._output += data
-            self._has_sent_since_ping = True
+                self.output += data
+            self.has_sent_since_ping = True
             if end_stream:
                 self._end_stream(stream_id, stream)
         return True
@@ -287,7 +287,7 @@ class Sender:
 
         `size` is the total length of the parts. The caller must not modify them afterwards.
         """
-        stream = self._streams.get(stream_id)
+        stream = self.streams.get(stream_id)
         if stream is None:
             return False
         assert not stream.is_response_complete, f"stream {stream_id} was ended before"
@@ -301,24 +301,41 @@ class Sender:
 
     def reset_stream(self, stream_id: int, code: int = ErrorCode.CANCEL) -> bool:
         """Reset a stream and drop its queued data. `on_reset` is not called."""
-        stream = self._streams.pop(stream_id, None)
+        stream = self.streams.pop(stream_id, None)
         if stream is None:
             return False
         self._drop_queue(stream)
-        self._write_control(frames.encode_rst_stream(stream_id, code))
-        self._history.add(stream_id, StreamState.RESET_BY_US)
+        self.write_control(frames.encode_rst_stream(stream_id, code))
+        self.history.add(stream_id, StreamState.RESET_BY_US)
         return True
+
+    def drop_stream(self, stream_id: int, state: StreamState, code: int) -> None:
+        """Remove a stream that was reset, and notify the handler."""
+        self.history.add(stream_id, state)
+        stream = self.streams.pop(stream_id, None)
+        if stream is not None:
+            self._drop_queue(stream)
+            self._handler.on_reset(stream_id, code)
+
+    def drop_all_streams(self, code: ErrorCode) -> None:
+        stream_ids = list(self.streams)
+        for stream in self.streams.values():
+            self._drop_queue(stream)
+        self.streams.clear()
+        self._ready.clear()
+        for stream_id in stream_ids:
+            self._handler.on_reset(stream_id, code)
 
     # The transport.
 
     def pause_writing(self) -> None:
         """Stop producing output until `resume_writing`. Call this when the transport's buffer is full."""
-        self._is_paused = True
+        self.is_paused = True
         self._write_budget_full = self._write_budget = _PAUSED
 
     def resume_writing(self) -> None:
         """Resume producing output. The caller should then call `data_to_send`."""
-        self._is_paused = False
+        self.is_paused = False
         self._write_budget_full = self._write_budget = self._limits.write_bytes
 
     def data_to_send(self, queued_bytes_max: int = BYTES_UNLIMITED) -> bytes:
@@ -327,24 +344,24 @@ class Sender:
         Args:
             queued_bytes_max: caps the data taken from the queues, if less than `Limits.write_bytes`.
         """
-        if self._is_paused:
+        if self.is_paused:
             return b""
         if self._ready:
             self._write_queued_data(queued_bytes_max)
-        output = self._output
+        output = self.output
         if not output:
             return b""
         data = b"".join(output)
         output.clear()
         self._write_budget = self._write_budget_full
-        self._control_bytes = 0
+        self.control_bytes = 0
         return data
 
     # The peer's settings.
 
-    def _apply_settings(self, payload: bytes) -> None:
+    def apply_settings(self, payload: bytes) -> None:
         """Apply and acknowledge the peer's SETTINGS."""
-        window = self._peer_window_initial
+        window = self.peer_window_initial
         for name, value in frames.SETTING.iter_unpack(payload):
             if name == frames.SETTING_INITIAL_WINDOW_SIZE:
                 if value > WINDOW_MAX:
@@ -352,11 +369,11 @@ class Sender:
                 window = value
             else:
                 self._apply_setting(name, value)
-        if window != self._peer_window_initial:
-            self._shift_windows(window - self._peer_window_initial)
-            self._peer_window_initial = window
+        if window != self.peer_window_initial:
+            self._shift_windows(window - self.peer_window_initial)
+            self.peer_window_initial = window
         self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
-        self._write_control(frames.SETTINGS_ACK)
+        self.write_control(frames.SETTINGS_ACK)
 
     def _apply_setting(self, name: int, value: int) -> None:
         """Apply a setting of section 6.5.2; unknown settings are ignored."""
@@ -374,26 +391,26 @@ class Sender:
 
     def _shift_windows(self, difference: int) -> None:
         """Apply a new initial window to every open stream (section 6.9.2). Windows may become negative."""
-        for stream_id, stream in self._streams.items():
+        for stream_id, stream in self.streams.items():
             stream.send_window += difference
             if stream.send_window > WINDOW_MAX:
                 raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, f"window of stream {stream_id} overflows")
-            self._mark_ready(stream_id, stream)
+            self.mark_ready(stream_id, stream)
 
     # Frames and queues.
 
-    def _write_control(self, frame: bytes) -> None:
-        self._output.append(frame)
-        self._control_bytes += len(frame)
+    def write_control(self, frame: bytes) -> None:
+        self.output.append(frame)
+        self.control_bytes += len(frame)
 
     def _write_headers(self, stream_id: int, headers: PreparedHeaders | HeaderList, end_stream: bool) -> None:
         """Write HEADERS, and CONTINUATION if the block is longer than the peer's frames (section 4.3)."""
-        self._has_sent_since_ping = True
+        self.has_sent_since_ping = True
         if isinstance(headers, PreparedHeaders):
             if self._fast_bytes_max > 0:
                 prefix = headers.end_prefix if end_stream else headers.prefix
-                self._output += (prefix, stream_id.to_bytes(4, "big"), headers.block)
-                self._control_bytes += headers.size
+                self.output += (prefix, stream_id.to_bytes(4, "big"), headers.block)
+                self.control_bytes += headers.size
                 return
             block = self._encoder.take_pending_update() + headers.block
         else:
@@ -406,7 +423,7 @@ class Sender:
             fragment = block[start : start + step]
             if start + step >= len(block):
                 flags |= FLAG_END_HEADERS
-            self._write_control(frames.encode_frame(frame_type, flags, stream_id, fragment))
+            self.write_control(frames.encode_frame(frame_type, flags, stream_id, fragment))
             frame_type, flags = frames.CONTINUATION, 0
 
     def _enqueue(
@@ -430,9 +447,9 @@ class Sender:
                 self._memory.add(part.parts, part.size)
             else:
                 self._memory.add(part, len(part))
-        self._mark_ready(stream_id, stream)
+        self.mark_ready(stream_id, stream)
 
-    def _mark_ready(self, stream_id: int, stream: Stream) -> None:
+    def mark_ready(self, stream_id: int, stream: Stream) -> None:
         """Add a stream to `_ready` if it has queued bytes and an open window."""
         if not stream.is_ready and stream.queued_bytes and stream.send_window > 0:
             stream.is_ready = True
@@ -443,9 +460,9 @@ class Sender:
         ready = self._ready
         # Fast-path responses may have used the whole budget, so guarantee the queues a quarter of it.
         self._write_budget = min(max(self._write_budget, self._limits.write_bytes // 4), bytes_max)
-        while ready and self._write_budget > 0 and self._send_window > 0:
+        while ready and self._write_budget > 0 and self.send_window > 0:
             stream_id = ready.popleft()
-            stream = self._streams.get(stream_id)
+            stream = self.streams.get(stream_id)
             if stream is None:
                 continue
             stream.is_ready = False
@@ -455,7 +472,7 @@ class Sender:
             if not stream.queued_bytes:
                 self._clear_queue(stream)  # the queue may still hold empty parts
             if stream.queued_bytes:
-                self._mark_ready(stream_id, stream)
+                self.mark_ready(stream_id, stream)
             elif stream.trailers is not None:
                 self._write_headers(stream_id, stream.trailers, True)
                 self._end_stream(stream_id, stream)
@@ -473,20 +490,20 @@ class Sender:
         """Write one DATA frame from the queue, as large as windows and frame size allow."""
         queue = stream.queue
         assert queue is not None, stream_id
-        size = min(stream.queued_bytes, stream.send_window, self._send_window, self._peer_frame_bytes_max)
-        assert size > 0, (stream.queued_bytes, stream.send_window, self._send_window)
+        size = min(stream.queued_bytes, stream.send_window, self.send_window, self._peer_frame_bytes_max)
+        assert size > 0, (stream.queued_bytes, stream.send_window, self.send_window)
         stream.queued_bytes -= size
         stream.read_bytes += size
         stream.send_window -= size
-        self._send_window -= size
+        self.send_window -= size
         self.queued_bytes -= size
-        self._dequeued_bytes += size
+        self.dequeued_bytes += size
         self._write_budget -= size
         is_last = stream.is_response_complete and stream.trailers is None and not stream.queued_bytes
         flags = FLAG_END_STREAM if is_last else 0
-        output = self._output
+        output = self.output
         output.append(FRAME_HEADER.pack(size >> 16, size & 0xFFFF, DATA, flags, stream_id))
-        self._has_sent_since_ping = True
+        self.has_sent_since_ping = True
         memory = self._memory
         while size:
             part = queue[0]
@@ -521,14 +538,14 @@ class Sender:
     def _end_stream(self, stream_id: int, stream: Stream) -> None:
         """Remove a stream whose response has been written."""
         stream.is_response_complete = True
-        del self._streams[stream_id]
+        del self.streams[stream_id]
         if stream.state == StreamState.OPEN:
             self._abort_request(stream_id)
 
     def _abort_request(self, stream_id: int) -> None:
         """Reset a stream whose response finished before its request did (RFC 9113 section 8.1)."""
-        self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.NO_ERROR))
-        self._history.add(stream_id, StreamState.RESET_BY_US)
+        self.write_control(frames.encode_rst_stream(stream_id, ErrorCode.NO_ERROR))
+        self.history.add(stream_id, StreamState.RESET_BY_US)
 
     def _drop_queue(self, stream: Stream) -> None:
         """Discard the queued data of a closed stream."""

@@ -192,7 +192,7 @@ class ProgramRunner:
         if not self.streams:
             return
         stream_id = self.choose(self.streams)
-        if not self.client.engine.is_open(stream_id):
+        if not self.client.engine.sender.is_open(stream_id):
             return
         if stream_id in self.bodies and stream_id in self.client.layer.calls:
             self.bodies[stream_id] += data
@@ -216,7 +216,7 @@ class ProgramRunner:
 
     def send_window_update(self) -> None:
         stream_id = self.choose([0, *self.streams])
-        if stream_id == 0 or self.client.engine.is_open(stream_id):
+        if stream_id == 0 or self.client.engine.sender.is_open(stream_id):
             self.client.send_window_update(stream_id, 1 + self.next_octet() * 100)
 
     def wait(self) -> None:
@@ -224,9 +224,9 @@ class ProgramRunner:
 
     def pause_or_resume_transport(self) -> None:
         if self.next_octet() & 1:
-            self.client.engine.pause_writing()
+            self.client.engine.sender.pause_writing()
         else:
-            self.client.engine.resume_writing()
+            self.client.engine.sender.resume_writing()
 
     # The services.
 

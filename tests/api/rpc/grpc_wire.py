@@ -206,7 +206,7 @@ class MemoryClient:
         NoMember.run_scheduled()
         while True:
             self.layer.flush_batches()
-            data = self.engine.data_to_send()
+            data = self.engine.sender.data_to_send()
             if not data:
                 return
             self.receive(data)

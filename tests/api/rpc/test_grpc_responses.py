@@ -215,7 +215,7 @@ def test_cancelled_call_releases_its_queued_response(service: Service) -> None:
     client.flush()
     assert service.call.pending_bytes > 9 * MIB
     client.reset(1)
-    assert (client.engine.queued_bytes, service.call.pending_bytes) == (0, 0)
+    assert (client.engine.sender.queued_bytes, service.call.pending_bytes) == (0, 0)
     assert service.events == ["cancel"]
 
 
@@ -354,11 +354,11 @@ def test_on_writable_is_not_called_for_an_ended_call(service: Service) -> None:
 
 
 def test_data_held_by_a_paused_transport_is_pending(stream: MemoryClient, service: Service) -> None:
-    stream.engine.pause_writing()
+    stream.engine.sender.pause_writing()
     service.call.send(b"x" * 100_000)
-    assert stream.engine.data_to_send() == b""
+    assert stream.engine.sender.data_to_send() == b""
     assert service.call.pending_bytes == 100_005
-    stream.engine.resume_writing()
+    stream.engine.sender.resume_writing()
     stream.flush()
     assert (service.call.pending_bytes, service.events) == (0, ["writable"])
 
@@ -408,13 +408,13 @@ def test_large_response_is_queued_once_and_does_not_block_others() -> None:
 def test_queued_large_response_is_not_copied() -> None:
     size = 100 * MIB
     client = MemoryClient(large_and_small(size))
-    client.engine.pause_writing()
+    client.engine.sender.pause_writing()
     tracemalloc.start()
     try:
         client.send(client.headers_frame(1, [], end=False) + wire.body(1, pack_message(b""), end=True))
-        client.engine.resume_writing()
+        client.engine.sender.resume_writing()
         sent = 0
-        while data := client.engine.data_to_send():
+        while data := client.engine.sender.data_to_send():
             sent += len(data)
             assert len(data) <= 2 * Limits().write_bytes
     finally:
@@ -426,18 +426,18 @@ def test_queued_large_response_is_not_copied() -> None:
 
 def test_small_response_overtakes_a_large_one() -> None:
     client = MemoryClient(large_and_small(100 * MIB))
-    client.engine.pause_writing()
+    client.engine.sender.pause_writing()
     client.send(client.headers_frame(1, []) + wire.body(1, pack_message(b""), end=True))
-    client.engine.resume_writing()
+    client.engine.sender.resume_writing()
     for number in range(20):
-        client.receive(client.engine.data_to_send())
+        client.receive(client.engine.sender.data_to_send())
         stream_id = 3 + 2 * number
         request = client.headers_frame(stream_id, [], "/test.Service/Small") + wire.body(
             stream_id, pack_message(b""), end=True
         )
         client.engine.receive_data(request, client.clock.time())
-        client.receive(client.engine.data_to_send())
-        client.receive(client.engine.data_to_send())
+        client.receive(client.engine.sender.data_to_send())
+        client.receive(client.engine.sender.data_to_send())
         assert client.response(stream_id).messages == [b"small"]
     assert not client.response(1).is_ended
 

@@ -130,7 +130,7 @@ def test_list_is_sent_through_a_small_window(requests_before: int) -> None:
     while not response.is_ended:
         client.send_window_update(stream_id, 7001)
     assert pb.RangeResponse.FromString(response.messages[0]) == expected_response(member)
-    assert client.engine.queued_bytes == 0
+    assert client.engine.sender.queued_bytes == 0
 
 
 @pytest.mark.parametrize("end", ["reset", "connection", "deadline"])
@@ -143,10 +143,10 @@ def test_list_is_dropped_or_completed_after_cancel_disconnect_or_deadline(end: s
     assert not client.layer.calls  # the call has ended; its response is still being sent
     if end == "reset":
         client.reset(stream_id)
-        assert client.engine.queued_bytes == 0
+        assert client.engine.sender.queued_bytes == 0
     elif end == "connection":
         client.engine.connection_lost()
-        assert client.engine.queued_bytes == 0
+        assert client.engine.sender.queued_bytes == 0
     else:
         client.advance(6)
         client.send_window_update(stream_id, 1_000_000)
@@ -162,7 +162,7 @@ def test_unread_lists_count_in_full_for_their_connection() -> None:
     for _ in range(10):
         stream_id = client.open(path=RANGE)
         client.body(stream_id, pack_message(ALL.SerializeToString()), end=True)
-    assert client.engine.queued_bytes == 10 * size
+    assert client.engine.sender.queued_bytes == 10 * size
     assert wire.GOAWAY not in {one.kind for one in client.control}
 
 

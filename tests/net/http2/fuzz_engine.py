@@ -66,7 +66,7 @@ class CheckingClient(Client):
 
     def on_reset(self, stream_id: int, code: int) -> None:
         self._expect(stream_id, "body", "complete")
-        assert not self.engine.is_open(stream_id)
+        assert not self.engine.sender.is_open(stream_id)
         self.phase[stream_id] = "reset"
         super().on_reset(stream_id, code)
 
@@ -75,7 +75,7 @@ class CheckingClient(Client):
 
     def feed(self, data: bytes) -> None:
         self.engine.receive_data(data, self.now)
-        self.output += self.engine.data_to_send()
+        self.output += self.engine.sender.data_to_send()
 
 
 def expand(data: bytes) -> bytes:
@@ -101,15 +101,15 @@ def run_and_check(data: bytes) -> CheckingClient:
         client.feed(rest[start : start + step])
         client.now += 0.001
     for stream_id in client.phase:
-        if mode & 32 and client.engine.is_open(stream_id):
-            client.engine.send_headers(stream_id, RESPONSE_HEADERS)
+        if mode & 32 and client.engine.sender.is_open(stream_id):
+            client.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
             if mode & 128:
-                client.engine.send_many_parts(stream_id, b"head", [b"z" * 100] * 500, 50_000)
-            client.engine.send_data(stream_id, b"z" * 50_000, end_stream=not mode & 64)
+                client.engine.sender.send_many_parts(stream_id, b"head", [b"z" * 100] * 500, 50_000)
+            client.engine.sender.send_data(stream_id, b"z" * 50_000, end_stream=not mode & 64)
     client.now += 3.0
     client.engine.tick(client.now)
-    while client.engine.has_output:
-        client.output += client.engine.data_to_send()
+    while client.engine.sender.has_output:
+        client.output += client.engine.sender.data_to_send()
     check_final_state(client)
     return client
 
@@ -123,13 +123,13 @@ def check_final_state(client: CheckingClient) -> None:
     open_streams = {
         stream_id
         for stream_id, phase in client.phase.items()
-        if phase != "reset" and engine.is_open(stream_id)
+        if phase != "reset" and engine.sender.is_open(stream_id)
     }
     assert not (open_streams and engine.closed)
     assert len(open_streams) <= FUZZ_LIMITS.streams_max
     engine.connection_lost()
     assert engine.open_streams == 0
-    assert engine.queued_bytes == 0
+    assert engine.sender.queued_bytes == 0
     assert all(client.phase[stream_id] == "reset" for stream_id in open_streams)
 
 

@@ -46,22 +46,22 @@ class Connection(asyncio.Protocol):
         self.flush()
 
     def pause_writing(self) -> None:
-        self.engine.pause_writing()
+        self.engine.sender.pause_writing()
 
     def resume_writing(self) -> None:
-        self.engine.resume_writing()
+        self.engine.sender.resume_writing()
         self.flush()
 
     def connection_lost(self, error: Exception | None) -> None:
         self.engine.connection_lost()
 
     def flush(self) -> None:
-        data = self.engine.data_to_send()
+        data = self.engine.sender.data_to_send()
         if data:
             self.transport.write(data)
         if self.engine.closed or self.engine.drained:
             self.transport.close()
-        elif self.engine.has_output:
+        elif self.engine.sender.has_output:
             self.loop.call_soon(self.flush)
 
     # The handler.
@@ -71,9 +71,9 @@ class Connection(asyncio.Protocol):
         headers.memo = headers.path
         if headers.path.startswith("/bytes/"):
             count = int(headers.path.removeprefix("/bytes/"))
-            self.engine.send_headers(stream_id, PLAIN)
+            self.engine.sender.send_headers(stream_id, PLAIN)
             parts = [PIECE] * (count // len(PIECE)) + [PIECE[: count % len(PIECE)]]
-            self.engine.send_data(stream_id, parts, end_stream=True)
+            self.engine.sender.send_data(stream_id, parts, end_stream=True)
         elif end_stream:
             self.on_data(stream_id, b"", True)
 
@@ -84,7 +84,7 @@ class Connection(asyncio.Protocol):
     def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
         self.body_bytes += len(data)
         if end_stream:
-            self.engine.send_response(stream_id, GRPC, b"\0\0\0\0\0", GRPC_OK)
+            self.engine.sender.send_response(stream_id, GRPC, b"\0\0\0\0\0", GRPC_OK)
 
     def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
         self.on_data(stream_id, b"", True)

@@ -104,8 +104,8 @@ def test_resets_after_a_response_are_allowed_if_it_was_sent(has_window: bool) ->
     rounds = 0
     for stream_id in range(1, 6001, 2):
         client.send(request(stream_id))
-        client.engine.send_headers(stream_id, RESPONSE_HEADERS)
-        client.engine.send_data(stream_id, b"yes")
+        client.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
+        client.engine.sender.send_data(stream_id, b"yes")
         assert client.read()
         client.send(reset(stream_id))
         if client.engine.closed:
@@ -288,10 +288,10 @@ def test_sent_data_resets_the_ping_strikes() -> None:
         assert len(client.send(request(2 * number + 1, end=True), frame(PING, 0, 0, bytes(8)))) == 4
     stream = Client()
     stream.send(request(1))
-    stream.engine.send_headers(1, RESPONSE_HEADERS)
+    stream.engine.sender.send_headers(1, RESPONSE_HEADERS)
     for _ in range(3000):
         stream.now += 0.001
-        stream.engine.send_data(1, b"event")
+        stream.engine.sender.send_data(1, b"event")
         stream.send(frame(PING, 0, 0, bytes(8)), window_update(0, 5), window_update(1, 5))
     assert stream.code is None
 
@@ -332,18 +332,18 @@ def test_empty_data_with_end_stream_is_not_limited() -> None:
 
 def send_large_response(client: Client, stream_id: int, size: int) -> None:
     client.send(request(stream_id, end=True))
-    client.engine.send_headers(stream_id, RESPONSE_HEADERS)
-    client.engine.send_data(stream_id, b"x" * size, end_stream=True)
+    client.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
+    client.engine.sender.send_data(stream_id, b"x" * size, end_stream=True)
 
 
 def test_reduced_window_stops_a_stream_that_was_ready_to_send() -> None:
     client = Client()
     client.send(settings((4, 100)))
     client.send(request(1, end=True))
-    client.engine.send_data(1, b"x" * 200)
+    client.engine.sender.send_data(1, b"x" * 200)
     client.engine.receive_data(settings((4, 0)), 0.0)
     assert [one.kind for one in client.read()] == [SETTINGS]
-    assert client.engine.pending_bytes(1) == 200
+    assert client.engine.sender.pending_bytes(1) == 200
 
 
 def test_client_with_a_zero_window_is_closed() -> None:
@@ -383,32 +383,32 @@ def test_slow_readers_and_idle_watchers_are_not_closed() -> None:
 
 def test_responses_are_queued_while_the_transport_is_paused() -> None:
     client = Client()
-    client.engine.pause_writing()
+    client.engine.sender.pause_writing()
     client.send(request(1, end=True))
-    client.engine.send_response(1, RESPONSE_HEADERS, b"x" * 100, TRAILERS)
+    client.engine.sender.send_response(1, RESPONSE_HEADERS, b"x" * 100, TRAILERS)
     assert client.read() == []
-    assert not client.engine.has_output
-    assert client.engine.queued_bytes == 100
-    client.engine.resume_writing()
+    assert not client.engine.sender.has_output
+    assert client.engine.sender.queued_bytes == 100
+    client.engine.sender.resume_writing()
     assert [one.kind for one in client.read_all()] == [HEADERS, DATA, HEADERS]
 
 
 def test_unread_response_headers_are_limited() -> None:
     client = Client(Limits(control_bytes_max=10_000))
-    client.engine.pause_writing()
+    client.engine.sender.pause_writing()
     for number in range(5000):
         client.send(request(2 * number + 1, end=True))
-        client.engine.send_headers(2 * number + 1, RESPONSE_HEADERS, end_stream=True)
+        client.engine.sender.send_headers(2 * number + 1, RESPONSE_HEADERS, end_stream=True)
         if client.engine.closed:
             break
     assert client.code == CALM
-    assert len(client.engine.data_to_send()) < 20_000
+    assert len(client.engine.sender.data_to_send()) < 20_000
 
 
 def test_unread_window_updates_are_limited() -> None:
     client = Client(Limits(control_bytes_max=1000, connection_window_bytes=65_535))
     client.send(request(1))
-    client.engine.pause_writing()
+    client.engine.sender.pause_writing()
     for _ in range(100):
         client.send(body(1, b"x" * 16_384))
     assert client.code == CALM
@@ -419,18 +419,18 @@ def test_size_of_each_write_is_limited() -> None:
     client.send(window_update(0, MIB))
     for number in range(100):
         client.send(request(2 * number + 1, end=True))
-        client.engine.send_response(2 * number + 1, RESPONSE_HEADERS, b"x" * 1000, TRAILERS)
-        assert client.engine.queued_bytes == 0
+        client.engine.sender.send_response(2 * number + 1, RESPONSE_HEADERS, b"x" * 1000, TRAILERS)
+        assert client.engine.sender.queued_bytes == 0
     client.read()
     for number in range(100, 200):
         client.engine.receive_data(request(2 * number + 1, end=True), 0.0)
-        client.engine.send_response(2 * number + 1, RESPONSE_HEADERS, b"x" * 1000, TRAILERS)
-    assert client.engine.queued_bytes == 50_000
+        client.engine.sender.send_response(2 * number + 1, RESPONSE_HEADERS, b"x" * 1000, TRAILERS)
+    assert client.engine.sender.queued_bytes == 50_000
     sizes = []
-    while client.engine.has_output:
-        sizes.append(len(client.engine.data_to_send()))
+    while client.engine.sender.has_output:
+        sizes.append(len(client.engine.sender.data_to_send()))
     assert len(sizes) > 1
-    assert client.engine.queued_bytes == client.engine.open_streams == 0
+    assert client.engine.sender.queued_bytes == client.engine.open_streams == 0
 
 
 def test_large_response_is_not_copied_and_does_not_block_others() -> None:
@@ -440,17 +440,17 @@ def test_large_response_is_not_copied_and_does_not_block_others() -> None:
     client.send(request(1, end=True), request(3, end=True), request(5, end=True))
     tracemalloc.start()
     try:
-        client.engine.send_headers(1, RESPONSE_HEADERS)
-        client.engine.send_data(1, [piece] * 1000, end_stream=True)  # 100 MB
+        client.engine.sender.send_headers(1, RESPONSE_HEADERS)
+        client.engine.sender.send_data(1, [piece] * 1000, end_stream=True)  # 100 MB
         sent = 0
         for turn in range(10_000):
-            data = client.engine.data_to_send()
+            data = client.engine.sender.data_to_send()
             if turn == 3:
-                client.engine.send_response(3, RESPONSE_HEADERS, b"quick", TRAILERS)
-                data = client.engine.data_to_send()
+                client.engine.sender.send_response(3, RESPONSE_HEADERS, b"quick", TRAILERS)
+                data = client.engine.sender.data_to_send()
                 assert b"quick" in data
-                client.engine.send_response(5, RESPONSE_HEADERS, b"y" * 20_000, TRAILERS)
-                data = client.engine.data_to_send()
+                client.engine.sender.send_response(5, RESPONSE_HEADERS, b"y" * 20_000, TRAILERS)
+                data = client.engine.sender.data_to_send()
                 assert data.count(b"y") >= 16_384, (
                     "other streams must wait for one round, not for the whole response"
                 )
@@ -594,7 +594,7 @@ def test_size_of_the_encoder_table_is_limited() -> None:
     for table in (4096, 2**31):
         client = Client(Limits(encoder_table_bytes_max=0))
         client.send(settings((1, table)), request(1, end=True))
-        client.engine.send_headers(1, [("x-new", "field")], end_stream=True)
+        client.engine.sender.send_headers(1, [("x-new", "field")], end_stream=True)
         block = client.read()[0].payload
         assert block[0] == 0x20, "the block starts with a table size update to 0"
         assert block[1] & 0xF0 == 0

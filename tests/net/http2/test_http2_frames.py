@@ -189,7 +189,7 @@ def test_5_3_2_priority_signals_are_ignored_even_if_a_stream_depends_on_itself()
     client = Client()
     client.send(frame(HEADERS, END_HEADERS | WITH_PRIORITY, 1, b"\0\0\0\x01\x10" + BLOCK))
     assert client.send(frame(PRIORITY, 0, 1, b"\0\0\0\x01\x10")) == []
-    assert client.engine.is_open(1)
+    assert client.engine.sender.is_open(1)
 
 
 # 6.3 PRIORITY
@@ -220,7 +220,7 @@ def test_6_4_reset_ends_the_stream() -> None:
     client = Client()
     assert client.send(request(), reset(1, ErrorCode.CANCEL)) == []
     assert client.events[-1] == ("reset", 1, ErrorCode.CANCEL)
-    assert not client.engine.send_headers(1, RESPONSE_HEADERS)
+    assert not client.engine.sender.send_headers(1, RESPONSE_HEADERS)
 
 
 def test_6_4_reset_of_stream_0_is_a_protocol_error() -> None:
@@ -273,7 +273,7 @@ def test_6_5_3_values_take_effect_in_order_and_before_the_acknowledgement() -> N
     client = Client()
     client.send(request(end=True))
     client.send(settings((4, 0), (4, 7)))
-    client.engine.send_data(1, b"123456789")
+    client.engine.sender.send_data(1, b"123456789")
     assert [one.payload for one in client.read() if one.kind == DATA] == [b"1234567"]
 
 
@@ -312,7 +312,7 @@ def test_6_7_ping_of_a_wrong_size_is_a_frame_size_error(size: int) -> None:
 def test_6_8_open_requests_complete_after_goaway_of_the_client() -> None:
     client = Client()
     client.send(request(end=True), frame(GOAWAY, 0, 0, bytes(8) + b"bye"))
-    assert client.engine.send_headers(1, RESPONSE_HEADERS, end_stream=True)
+    assert client.engine.sender.send_headers(1, RESPONSE_HEADERS, end_stream=True)
     assert [one.kind for one in client.read()] == [HEADERS]
 
 

@@ -60,17 +60,17 @@ class EchoServer:
         self.received[stream_id] = (b"".join(parts), trailers)
         method = self.rng.randrange(3)
         if method == 0:
-            self.engine.send_response(stream_id, RESPONSE_HEADERS, b"".join(parts), TRAILERS)
+            self.engine.sender.send_response(stream_id, RESPONSE_HEADERS, b"".join(parts), TRAILERS)
         elif method == 1:
-            self.engine.send_headers(stream_id, [(":status", "200"), ("x-number", str(stream_id))])
+            self.engine.sender.send_headers(stream_id, [(":status", "200"), ("x-number", str(stream_id))])
             for part in parts:
-                self.engine.send_data(stream_id, part)
-            self.engine.send_headers(
+                self.engine.sender.send_data(stream_id, part)
+            self.engine.sender.send_headers(
                 stream_id, [("grpc-status", "0"), ("x-number", str(stream_id))], end_stream=True
             )
         else:
-            self.engine.send_headers(stream_id, RESPONSE_HEADERS)
-            self.engine.send_data(stream_id, parts, end_stream=True)
+            self.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
+            self.engine.sender.send_data(stream_id, parts, end_stream=True)
 
 
 class RandomClient:
@@ -177,10 +177,10 @@ def exchange(client: RandomClient, server: EchoServer, rng: random.Random) -> No
         server.engine.receive_data(data[:size], 0.0)
         data = data[size:]
     if rng.random() < 0.2:
-        server.engine.pause_writing()
-        assert server.engine.data_to_send() == b""
-        server.engine.resume_writing()
-    response = server.engine.data_to_send()
+        server.engine.sender.pause_writing()
+        assert server.engine.sender.data_to_send() == b""
+        server.engine.sender.resume_writing()
+    response = server.engine.sender.data_to_send()
     while response:
         size = rng.choice([50, 5000, len(response)])
         client.read(response[:size])
@@ -213,4 +213,4 @@ def test_random_exchanges_with_h2_are_complete(seed: int) -> None:
         assert server.received[stream_id] == client.sent[stream_id]
         assert client.responses[stream_id] == client.sent[stream_id][0]
     assert server.engine.open_streams == 0
-    assert server.engine.queued_bytes == 0
+    assert server.engine.sender.queued_bytes == 0

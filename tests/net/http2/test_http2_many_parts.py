@@ -25,9 +25,9 @@ def client_with_large_windows(limits: Limits | None = None, *, stream_window: in
 
 
 def send_response(client: Client, stream_id: int, head: bytes, parts: list[bytes]) -> None:
-    client.engine.send_headers(stream_id, RESPONSE_HEADERS)
-    assert client.engine.send_many_parts(stream_id, head, parts, sum(map(len, parts)))
-    client.engine.send_headers(stream_id, TRAILERS, end_stream=True)
+    client.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
+    assert client.engine.sender.send_many_parts(stream_id, head, parts, sum(map(len, parts)))
+    client.engine.sender.send_headers(stream_id, TRAILERS, end_stream=True)
 
 
 def body_of(frames: list[Frame], stream_id: int = 1) -> bytes:
@@ -45,9 +45,9 @@ def test_random_parts_arrive_through_random_windows(
 ) -> None:
     client = client_with_large_windows(stream_window=0)
     client.send(request(1, end=True))
-    client.engine.send_headers(1, RESPONSE_HEADERS)
-    client.engine.send_many_parts(1, head, parts, sum(map(len, parts)))
-    client.engine.send_headers(1, TRAILERS, end_stream=True)
+    client.engine.sender.send_headers(1, RESPONSE_HEADERS)
+    client.engine.sender.send_many_parts(1, head, parts, sum(map(len, parts)))
+    client.engine.sender.send_headers(1, TRAILERS, end_stream=True)
     frames = client.read_all()
     for window in windows:
         client.engine.receive_data(window_update(1, window), 0.0)
@@ -56,7 +56,7 @@ def test_random_parts_arrive_through_random_windows(
     frames += client.read_all()
     assert body_of(frames) == head + b"".join(parts)
     assert frames[-1].kind == wire.HEADERS
-    assert client.engine.queued_bytes == client.engine.open_streams == 0
+    assert client.engine.sender.queued_bytes == client.engine.open_streams == 0
 
 
 @pytest.mark.parametrize(
@@ -83,11 +83,11 @@ def test_queued_parts_are_counted_and_not_copied() -> None:
         memory, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert client.engine.queued_bytes == 10 * (SIZE + 4)
-    assert client.engine.pending_bytes(1) == SIZE + 4
+    assert client.engine.sender.queued_bytes == 10 * (SIZE + 4)
+    assert client.engine.sender.pending_bytes(1) == SIZE + 4
     assert memory <= peak < 200_000
     client.send(reset(1))
-    assert client.engine.queued_bytes == 9 * (SIZE + 4)
+    assert client.engine.sender.queued_bytes == 9 * (SIZE + 4)
 
 
 def test_client_that_reads_too_slowly_is_closed() -> None:
@@ -106,7 +106,7 @@ def test_responses_take_turns_and_may_share_their_parts() -> None:
     client.send(*(request(stream_id, end=True) for stream_id in (1, 3, 5)))
     send_response(client, 1, b"one", PARTS)
     send_response(client, 3, b"three", PARTS)
-    client.engine.send_response(5, RESPONSE_HEADERS, b"quick", TRAILERS)
+    client.engine.sender.send_response(5, RESPONSE_HEADERS, b"quick", TRAILERS)
     first = client.read()
     assert body_of(first, 5) == b"quick"
     assert abs(len(body_of(first, 1)) - len(body_of(first, 3))) <= 16_384
@@ -118,5 +118,5 @@ def test_responses_take_turns_and_may_share_their_parts() -> None:
 def test_ended_stream_accepts_no_parts() -> None:
     client = client_with_large_windows()
     client.send(request(1, end=True), reset(1))
-    assert not client.engine.send_many_parts(1, b"", PARTS, SIZE)
-    assert client.engine.queued_bytes == 0
+    assert not client.engine.sender.send_many_parts(1, b"", PARTS, SIZE)
+    assert client.engine.sender.queued_bytes == 0

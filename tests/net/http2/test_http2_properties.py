@@ -109,9 +109,9 @@ def run(pieces: list[bytes]) -> tuple[Client, bytes]:
     output = []
     for piece in pieces:
         client.engine.receive_data(piece, 0.0)
-        output.append(client.engine.data_to_send())
-    while client.engine.has_output:
-        output.append(client.engine.data_to_send())
+        output.append(client.engine.sender.data_to_send())
+    while client.engine.sender.has_output:
+        output.append(client.engine.sender.data_to_send())
     return client, b"".join(output)
 
 
@@ -230,11 +230,11 @@ def test_responses_are_complete_and_never_exceed_a_window(
     expected = {2 * n + 1: bytes((65 + n,)) * size for n, (size, _) in enumerate(responses)}
     frames = []
     for n, (size, with_trailers) in enumerate(responses):
-        client.engine.send_headers(2 * n + 1, wire.RESPONSE_HEADERS)
+        client.engine.sender.send_headers(2 * n + 1, wire.RESPONSE_HEADERS)
         parts = [expected[2 * n + 1][: size // 3], expected[2 * n + 1][size // 3 :]]
-        client.engine.send_data(2 * n + 1, parts, end_stream=not with_trailers)
+        client.engine.sender.send_data(2 * n + 1, parts, end_stream=not with_trailers)
         if with_trailers:
-            client.engine.send_headers(2 * n + 1, wire.TRAILERS, end_stream=True)
+            client.engine.sender.send_headers(2 * n + 1, wire.TRAILERS, end_stream=True)
     final_updates = [(2 * n + 1, 2**30) for n in range(len(responses))] + [(0, 2**30)]
     random_updates = [
         (2 * stream - 1 if stream else 0, size) for stream, size in updates if stream <= len(responses)
@@ -243,8 +243,8 @@ def test_responses_are_complete_and_never_exceed_a_window(
         if stream_id >= 0:
             client.engine.receive_data(window_update(stream_id, size), 0.0)
             windows[stream_id] += size
-        while client.engine.has_output:
-            frames = cut_frames(client.engine.data_to_send())
+        while client.engine.sender.has_output:
+            frames = cut_frames(client.engine.sender.data_to_send())
             for one in frames:
                 if one.kind == wire.DATA:
                     received[one.stream_id] += one.payload
@@ -253,4 +253,4 @@ def test_responses_are_complete_and_never_exceed_a_window(
             assert min(windows.values()) >= 0, windows
     assert received == expected
     assert client.engine.open_streams == 0
-    assert client.engine.queued_bytes == 0
+    assert client.engine.sender.queued_bytes == 0

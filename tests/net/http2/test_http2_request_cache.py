@@ -126,10 +126,10 @@ def test_whole_response_has_the_bytes_of_its_three_parts(size):
     fast, general, data = Client(), Client(), b"%" * size
     for client in (fast, general):
         client.send(request(0x01020305, end=True))
-    fast.engine.send_response(0x01020305, RESPONSE_HEADERS, data, TRAILERS)
-    general.engine.send_headers(0x01020305, RESPONSE_HEADERS)
-    general.engine.send_data(0x01020305, [data])
-    general.engine.send_headers(0x01020305, TRAILERS, end_stream=True)
+    fast.engine.sender.send_response(0x01020305, RESPONSE_HEADERS, data, TRAILERS)
+    general.engine.sender.send_headers(0x01020305, RESPONSE_HEADERS)
+    general.engine.sender.send_data(0x01020305, [data])
+    general.engine.sender.send_headers(0x01020305, TRAILERS, end_stream=True)
     sent = fast.read_all()
     assert data_of(sent, 0x01020305) == data[:65_535]
     assert sent == general.read_all()
@@ -181,7 +181,7 @@ def test_window_update_between_headers_and_body_is_applied() -> None:
     client = Client(respond=True)
     client.send(settings((4, 0)))  # streams start with a window of 0
     client.send(request(1), body(1, b"x", end=True))
-    assert client.engine.pending_bytes(1) == 3
+    assert client.engine.sender.pending_bytes(1) == 3
     for stream_id in (3, 5):  # the headers are in the cache
         frames = client.send(complete_request(stream_id, 3))
         assert data_of(frames, stream_id) == b"yes"

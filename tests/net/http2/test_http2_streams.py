@@ -88,7 +88,7 @@ def test_5_1_frames_after_the_clients_reset_are_a_stream_error(one: bytes) -> No
 def test_5_1_frames_after_the_servers_reset_are_ignored(one: bytes) -> None:
     client = Client()
     client.send(request(1))
-    client.engine.reset_stream(1)
+    client.engine.sender.reset_stream(1)
     assert [(f.kind, f.number) for f in client.read()] == [(RST_STREAM, ErrorCode.CANCEL)]
     client.take_events()
     assert client.send(one) == []
@@ -99,7 +99,7 @@ def test_5_1_frames_after_the_servers_reset_are_ignored(one: bytes) -> None:
 def test_5_1_ignored_data_counts_for_the_connection_window() -> None:
     client = Client(Limits(connection_window_bytes=65_535))
     client.send(request(1))
-    client.engine.reset_stream(1)
+    client.engine.sender.reset_stream(1)
     client.read()
     responses = client.send(body(1, b"x" * 16_384), body(1, b"x" * 16_384))
     assert sum(one.number for one in responses if one.kind == WINDOW_UPDATE and one.stream_id == 0) == 32_768
@@ -141,7 +141,7 @@ def test_5_1_2_streams_above_the_announced_limit_are_refused() -> None:
     client.send(request(1), request(3, end=True))
     expect_stream_error(client, ErrorCode.REFUSED_STREAM, 5, request(5))
     assert 5 not in client.headers
-    client.engine.send_headers(3, RESPONSE_HEADERS, end_stream=True)
+    client.engine.sender.send_headers(3, RESPONSE_HEADERS, end_stream=True)
     client.send(request(7))
     assert client.events[-1] == ("headers", 7, False)
 
@@ -161,11 +161,11 @@ def test_5_1_2_header_block_of_a_refused_stream_updates_the_table() -> None:
 def test_5_2_1_data_waits_for_both_windows() -> None:
     client = Client()
     client.send(settings((4, 10)), request(1, end=True), request(3, end=True))
-    client.engine.send_data(1, b"a" * 25, end_stream=True)
-    client.engine.send_data(3, b"b" * 5, end_stream=True)
+    client.engine.sender.send_data(1, b"a" * 25, end_stream=True)
+    client.engine.sender.send_data(3, b"b" * 5, end_stream=True)
     sent = client.read_all()
     assert (data_of(sent, 1), data_of(sent, 3)) == (b"a" * 10, b"b" * 5)
-    assert (client.engine.pending_bytes(1), client.engine.queued_bytes) == (15, 15)
+    assert (client.engine.sender.pending_bytes(1), client.engine.sender.queued_bytes) == (15, 15)
     sent = client.send(window_update(1, 20))
     assert (data_of(sent, 1), sent[-1].flags) == (b"a" * 15, END_STREAM)
 
@@ -173,13 +173,13 @@ def test_5_2_1_data_waits_for_both_windows() -> None:
 def test_6_9_1_the_connection_window_is_shared() -> None:
     client = Client()
     client.send(settings((4, MIB)), request(1, end=True), request(3, end=True))
-    client.engine.send_data(1, b"a" * 60_000)
-    client.engine.send_data(3, b"b" * 60_000)
+    client.engine.sender.send_data(1, b"a" * 60_000)
+    client.engine.sender.send_data(3, b"b" * 60_000)
     sent = client.read_all()
     assert len(data_of(sent, 1)) + len(data_of(sent, 3)) == 65_535
     assert data_of(sent, 3), "the first stream has used the whole window"
     sent = client.send(window_update(0, MIB))
-    assert client.engine.queued_bytes == 0
+    assert client.engine.sender.queued_bytes == 0
 
 
 @pytest.mark.parametrize(("stream_id", "target"), [(0, "connection"), (1, "stream")])
@@ -195,10 +195,10 @@ def test_6_9_1_window_above_the_maximum_is_a_flow_control_error(stream_id: int, 
 def test_6_9_2_new_initial_window_applies_to_open_streams() -> None:
     client = Client()
     client.send(request(1, end=True))
-    client.engine.send_data(1, b"a" * 100)
+    client.engine.sender.send_data(1, b"a" * 100)
     assert len(data_of(client.read(), 1)) == 100
     client.send(settings((4, 50)))
-    client.engine.send_data(1, b"b" * 30)
+    client.engine.sender.send_data(1, b"b" * 30)
     assert client.read() == []
     assert client.send(window_update(1, 50)) == []  # now exactly 0
     assert data_of(client.send(window_update(1, 10)), 1) == b"b" * 10
@@ -214,8 +214,8 @@ def test_6_9_2_overflow_by_a_new_initial_window_is_a_connection_error() -> None:
 def test_6_9_end_stream_and_trailers_need_no_window() -> None:
     client = Client()
     client.send(settings((4, 0)), request(1, end=True), request(3, end=True))
-    client.engine.send_data(1, b"", end_stream=True)
-    client.engine.send_headers(3, RESPONSE_HEADERS, end_stream=True)
+    client.engine.sender.send_data(1, b"", end_stream=True)
+    client.engine.sender.send_headers(3, RESPONSE_HEADERS, end_stream=True)
     assert [(one.kind, one.flags & 1, one.stream_id) for one in client.read()] == [
         (DATA, 1, 1),
         (HEADERS, 1, 3),
@@ -225,7 +225,7 @@ def test_6_9_end_stream_and_trailers_need_no_window() -> None:
 def test_4_2_data_is_split_at_the_clients_maximum_frame_size() -> None:
     client = Client()
     client.send(settings((4, MIB), (5, 20_000)), window_update(0, MIB), request(1, end=True))
-    client.engine.send_data(1, [b"a" * 15_000, b"b" * 30_000, b"c"], end_stream=True)
+    client.engine.sender.send_data(1, [b"a" * 15_000, b"b" * 30_000, b"c"], end_stream=True)
     sent = client.read_all()
     assert [len(one.payload) for one in sent] == [20_000, 20_000, 5_001]
     assert [one.flags for one in sent] == [0, 0, END_STREAM]
@@ -235,7 +235,7 @@ def test_4_2_data_is_split_at_the_clients_maximum_frame_size() -> None:
 def test_4_2_data_frames_are_limited_even_if_the_client_accepts_larger_ones() -> None:
     client = Client()
     client.send(settings((4, MIB), (5, 2**24 - 1)), window_update(0, MIB), request(1, end=True))
-    client.engine.send_data(1, b"a" * MIB, end_stream=True)
+    client.engine.sender.send_data(1, b"a" * MIB, end_stream=True)
     assert max(len(one.payload) for one in client.read_all()) == 65_536
 
 
@@ -244,7 +244,7 @@ def test_4_3_header_block_longer_than_a_frame_is_continued() -> None:
     client.send(request(1, end=True))
     # Huffman coding cannot compress this value to less than two frames.
     value = "".join(chr(33 + number * 7 % 90) for number in range(40_000))
-    client.engine.send_headers(1, [(":status", "200"), ("long", value)], end_stream=True)
+    client.engine.sender.send_headers(1, [(":status", "200"), ("long", value)], end_stream=True)
     sent = client.read()
     assert [one.kind for one in sent[:2]] == [HEADERS, CONTINUATION]
     assert all(len(one.payload) <= 16_384 for one in sent)
@@ -270,7 +270,7 @@ def test_6_9_windows_are_reopened_as_data_is_received() -> None:
 def test_6_9_1_data_beyond_the_stream_window_is_a_stream_error() -> None:
     client = Client()
     client.send(request(1))
-    client.engine.pause_reading(1)
+    client.engine.windows.pause_reading(1)
     count = 4 * MIB // 16_384
     for _ in range(count):
         client.send(body(1, b"x" * 16_384))
@@ -285,21 +285,21 @@ def test_6_9_1_data_beyond_the_connection_window_is_a_connection_error() -> None
 def test_6_9_1_padding_counts_for_flow_control() -> None:
     client = Client()
     client.send(request(1))
-    client.engine.pause_reading(1)
+    client.engine.windows.pause_reading(1)
     padded = frame(DATA, 0x8, 1, b"\xff" + b"x" + bytes(255))
     client.send(padded * (4 * MIB // 257))
-    assert client.engine.is_open(1)
+    assert client.engine.sender.is_open(1)
     expect_stream_error(client, ErrorCode.FLOW_CONTROL_ERROR, 1, padded)
 
 
 def test_5_2_2_window_of_a_paused_stream_is_reopened_on_resume() -> None:
     client = Client(Limits(stream_window_bytes=65_536))
     client.send(request(1))
-    client.engine.pause_reading(1)
+    client.engine.windows.pause_reading(1)
     assert client.send(*[body(1, b"x" * 16_384)] * 3) == []
-    client.engine.resume_reading(1)
-    client.engine.pause_reading(1)
-    client.engine.resume_reading(1)  # the window is already open
+    client.engine.windows.resume_reading(1)
+    client.engine.windows.pause_reading(1)
+    client.engine.windows.resume_reading(1)  # the window is already open
     assert [(one.stream_id, one.number) for one in client.read()] == [(1, 3 * 16_384)]
 
 
@@ -309,7 +309,7 @@ def test_5_2_2_window_of_a_paused_stream_is_reopened_on_resume() -> None:
 def test_5_4_1_goaway_has_the_last_stream_and_resets_all_streams() -> None:
     client = Client()
     client.send(request(1), request(7, end=True))
-    client.engine.send_headers(1, RESPONSE_HEADERS)
+    client.engine.sender.send_headers(1, RESPONSE_HEADERS)
     client.read()
     last = client.send(frame(0x5, 0, 1))[-1]
     assert int.from_bytes(last.payload[:4], "big") == 7
@@ -317,18 +317,18 @@ def test_5_4_1_goaway_has_the_last_stream_and_resets_all_streams() -> None:
         ("reset", 1, ErrorCode.PROTOCOL_ERROR),
         ("reset", 7, ErrorCode.PROTOCOL_ERROR),
     ]
-    assert not client.engine.send_data(1, b"late")
-    assert not client.engine.send_response(7, RESPONSE_HEADERS, b"", TRAILERS)
+    assert not client.engine.sender.send_data(1, b"late")
+    assert not client.engine.sender.send_response(7, RESPONSE_HEADERS, b"", TRAILERS)
     assert client.read() == []
 
 
 def test_lost_connection_resets_all_streams() -> None:
     client = Client()
     client.send(request(1), request(3))
-    client.engine.send_headers(1, RESPONSE_HEADERS)
+    client.engine.sender.send_headers(1, RESPONSE_HEADERS)
     client.engine.connection_lost()
     assert client.events[-2:] == [("reset", 1, ErrorCode.CANCEL), ("reset", 3, ErrorCode.CANCEL)]
-    assert client.engine.data_to_send() == b""
+    assert client.engine.sender.data_to_send() == b""
 
 
 # 6.8 GOAWAY: graceful shutdown
@@ -348,11 +348,11 @@ def test_6_8_graceful_shutdown_serves_requests_sent_before_the_goaway() -> None:
     assert [event[1] for event in client.events] == [1, 3]
     assert not client.engine.drained
     for stream_id in (1, 3):
-        assert client.engine.send_response(stream_id, RESPONSE_HEADERS, b"x", TRAILERS)
-    client.engine.pause_writing()
+        assert client.engine.sender.send_response(stream_id, RESPONSE_HEADERS, b"x", TRAILERS)
+    client.engine.sender.pause_writing()
     client.read()
     assert not client.engine.drained, "the responses have not been written yet"
-    client.engine.resume_writing()
+    client.engine.sender.resume_writing()
     assert len(client.read()) == 6
     assert client.engine.drained
     assert not client.engine.closed
@@ -390,13 +390,13 @@ def test_second_shutdown_has_no_effect() -> None:
 
 def test_methods_for_an_ended_stream_return_false() -> None:
     engine = Client().engine
-    engine.pause_reading(1)
-    engine.resume_reading(1)
-    assert not engine.reset_stream(1)
-    assert not engine.send_headers(1, RESPONSE_HEADERS)
-    assert not engine.send_data(1, b"x")
-    assert not engine.send_response(1, RESPONSE_HEADERS, b"x", TRAILERS)
-    assert engine.pending_bytes(1) == 0
+    engine.windows.pause_reading(1)
+    engine.windows.resume_reading(1)
+    assert not engine.sender.reset_stream(1)
+    assert not engine.sender.send_headers(1, RESPONSE_HEADERS)
+    assert not engine.sender.send_data(1, b"x")
+    assert not engine.sender.send_response(1, RESPONSE_HEADERS, b"x", TRAILERS)
+    assert engine.sender.pending_bytes(1) == 0
 
 
 # 8.1 Responses before the end of the request
@@ -405,10 +405,10 @@ def test_methods_for_an_ended_stream_return_false() -> None:
 def test_8_1_response_before_the_end_of_the_request_resets_the_stream() -> None:
     client = Client()
     client.send(request(1), request(3), request(5))
-    client.engine.send_response(1, RESPONSE_HEADERS, b"x", TRAILERS)
-    client.engine.send_headers(3, RESPONSE_HEADERS, end_stream=True)
-    client.engine.send_headers(5, RESPONSE_HEADERS)
-    client.engine.send_data(5, b"", end_stream=True)
+    client.engine.sender.send_response(1, RESPONSE_HEADERS, b"x", TRAILERS)
+    client.engine.sender.send_headers(3, RESPONSE_HEADERS, end_stream=True)
+    client.engine.sender.send_headers(5, RESPONSE_HEADERS)
+    client.engine.sender.send_data(5, b"", end_stream=True)
     resets = [(one.stream_id, one.number) for one in client.read() if one.kind == RST_STREAM]
     assert resets == [(1, 0), (3, 0), (5, 0)]
     assert client.send(body(1, b"late"), body(3, b"late", end=True), reset(5)) == []
@@ -421,7 +421,7 @@ def test_8_1_response_before_the_end_of_the_request_resets_the_stream() -> None:
 def test_trailers_are_sent_after_queued_data() -> None:
     client = Client()
     client.send(settings((4, 5)), request(1, end=True))
-    client.engine.send_response(1, RESPONSE_HEADERS, b"123456789", TRAILERS)
+    client.engine.sender.send_response(1, RESPONSE_HEADERS, b"123456789", TRAILERS)
     assert [(one.kind, one.payload) for one in client.read_all()][1:] == [(DATA, b"12345")]
     sent = client.send(window_update(1, 100))
     assert [(one.kind, one.flags & 1) for one in sent] == [(DATA, 0), (HEADERS, 1)]
@@ -431,20 +431,20 @@ def test_trailers_are_sent_after_queued_data() -> None:
 def test_second_response_on_a_stream_is_an_assertion_error() -> None:
     client = Client()
     client.send(settings((4, 0)), request(1, end=True))
-    client.engine.send_data(1, b"x" * 10)
+    client.engine.sender.send_data(1, b"x" * 10)
     client.engine.receive_data(settings((4, 1000)), 0.0)
     with pytest.raises(AssertionError, match="headers after data on stream 1"):
-        client.engine.send_response(1, RESPONSE_HEADERS, b"y", TRAILERS)
+        client.engine.sender.send_response(1, RESPONSE_HEADERS, b"y", TRAILERS)
 
 
 def test_reset_drops_queued_data() -> None:
     client = Client()
     client.send(settings((4, 0)), request(1, end=True), request(3, end=True))
-    client.engine.send_data(1, b"x" * 1000)
-    client.engine.send_data(3, b"y" * 1000)
+    client.engine.sender.send_data(1, b"x" * 1000)
+    client.engine.sender.send_data(3, b"y" * 1000)
     client.send(reset(1))
-    client.engine.reset_stream(3)
-    assert client.engine.queued_bytes == 0
+    client.engine.sender.reset_stream(3)
+    assert client.engine.sender.queued_bytes == 0
     client.read()
     assert client.send(window_update(0, 5)) == []
 
@@ -452,9 +452,9 @@ def test_reset_drops_queued_data() -> None:
 def test_reset_removes_a_stream_that_was_ready_to_send() -> None:
     client = Client()
     client.send(request(1, end=True), request(3, end=True))
-    client.engine.send_data(1, [b"x" * 20_000, b"y"])
-    client.engine.send_data(1, b"z")
-    client.engine.send_data(3, b"w" * 20_000)
+    client.engine.sender.send_data(1, [b"x" * 20_000, b"y"])
+    client.engine.sender.send_data(1, b"z")
+    client.engine.sender.send_data(3, b"w" * 20_000)
     client.engine.receive_data(reset(1), 0.0)
     assert {one.stream_id for one in client.read_all()} == {3}
 
@@ -477,7 +477,7 @@ def test_handler_may_close_the_connection_within_a_callback() -> None:
 def test_on_writable_is_called_once_when_the_queue_has_shrunk() -> None:
     client = Client(Limits(writable_bytes=1000))
     client.send(settings((4, 0)), request(1, end=True))
-    client.engine.send_data(1, b"x" * 3000)
+    client.engine.sender.send_data(1, b"x" * 3000)
     client.send(window_update(1, 1500))
     assert ("writable", 1) not in client.events
     client.send(window_update(1, 600))
@@ -490,8 +490,8 @@ def test_next_header_block_starts_with_the_table_size_update() -> None:
         client = Client()
         assert client.send(settings((1, 0)))[0].kind == SETTINGS
         client.send(request(1, end=True), request(3, end=True))
-        client.engine.send_headers(1, fields, end_stream=True)
-        client.engine.send_response(3, RESPONSE_HEADERS, b"x", TRAILERS)
+        client.engine.sender.send_headers(1, fields, end_stream=True)
+        client.engine.sender.send_response(3, RESPONSE_HEADERS, b"x", TRAILERS)
         first, second = (
             one.payload for one in client.read() if one.stream_id and one.flags == END_HEADERS | END_STREAM
         )
@@ -506,5 +506,5 @@ def test_prepared_header_blocks_do_not_use_the_dynamic_table() -> None:
     assert repr(prepared.block) in repr(prepared)
     client = Client()
     client.send(request(1, end=True))
-    client.engine.send_headers(1, prepared, end_stream=True)
+    client.engine.sender.send_headers(1, prepared, end_stream=True)
     assert client.read() == [Frame(HEADERS, END_HEADERS | END_STREAM, 1, prepared.block)]

@@ -12,7 +12,7 @@ def increments(frames, stream_id):
 def test_expected_bytes_are_granted_once():
     client = Client(Limits(first_window_bytes=4000))
     assert increments(client.send(request(1), body(1, bytes(500))), 1) == []
-    client.engine.expect(1, 30_000)
+    client.engine.windows.expect(1, 30_000)
     assert increments(client.read(), 1) == [30_500]
     assert increments(client.send(body(1, bytes(15_000)), body(1, bytes(15_000))), 1) == []
     assert increments(client.send(body(1, bytes(1000))), 1) == [1000]
@@ -21,8 +21,8 @@ def test_expected_bytes_are_granted_once():
 def test_narrower_window_does_not_block_streams_that_are_being_read():
     client = Client(Limits(first_window_bytes=65_535))
     client.send(request(1), request(3), body(1, bytes(10_000)), body(3, bytes(10_000)))
-    client.engine.pause_reading(3)
-    client.engine.set_first_window(4096)
+    client.engine.windows.pause_reading(3)
+    client.engine.windows.set_first_window(4096)
     frames = client.read()
     assert frames[0].payload == settings((4, 4096))[9:]
     assert (increments(frames, 1), increments(frames, 3)) == ([10_000], [])
@@ -35,10 +35,10 @@ def test_queued_parts_count_once_and_until_their_last_stream_has_ended():
     client.send(*(request(stream_id, end=True) for stream_id in (1, 3, 5, 7)))
     large, parts = bytes(100_000), [bytes(1000)] * 100 + [b""]
     for stream_id in (1, 3):
-        engine.send_data(stream_id, (b"own", large, b""))
+        engine.sender.send_data(stream_id, (b"own", large, b""))
     for stream_id in (5, 7):
-        engine.send_many_parts(stream_id, b"own", parts, 100_000)
-    assert (memory.used, engine.queued_bytes) == (200_012, 400_012)
+        engine.sender.send_many_parts(stream_id, b"own", parts, 100_000)
+    assert (memory.used, engine.sender.queued_bytes) == (200_012, 400_012)
     client.send(reset(1), reset(5))
     assert memory.used == 200_006
     client.send(window_update(3, 1 << 20), window_update(7, 1 << 20))

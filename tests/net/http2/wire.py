@@ -122,7 +122,7 @@ class Client:
 
     def _respond(self, stream_id: int, end_stream: bool) -> None:
         if self.respond and end_stream:
-            self.engine.send_response(stream_id, RESPONSE_HEADERS, b"yes", TRAILERS)
+            self.engine.sender.send_response(stream_id, RESPONSE_HEADERS, b"yes", TRAILERS)
 
     # Methods for tests.
 
@@ -132,12 +132,12 @@ class Client:
         return self.read()
 
     def read(self) -> list[Frame]:
-        return cut_frames(self.engine.data_to_send())
+        return cut_frames(self.engine.sender.data_to_send())
 
     def read_all(self) -> list[Frame]:
         """Return the frames of all writes, until the engine has no more data to send."""
         frames = []
-        while self.engine.has_output:
+        while self.engine.sender.has_output:
             frames += self.read()
         return frames
 
@@ -180,7 +180,7 @@ def expect_stream_error(client: Client, code: ErrorCode, stream_id: int, *frames
     response = [one for one in client.send(*frames) if one.kind != WINDOW_UPDATE]
     assert client.code is None, client.engine.fault
     assert [(one.kind, one.stream_id, one.number) for one in response] == [(RST_STREAM, stream_id, code)]
-    assert not client.engine.is_open(stream_id)
+    assert not client.engine.sender.is_open(stream_id)
     check_still_open(client)
 
 

@@ -116,7 +116,7 @@ class Client(Lane):
     def held_bytes(self) -> int:
         """The size of this client's responses in memory, including data shared with other clients."""
         engine = self.engine
-        return self.reserved_bytes + (0 if engine is None else engine.queued_bytes)
+        return self.reserved_bytes + (0 if engine is None else engine.sender.queued_bytes)
 
     @property
     def may_buffer(self) -> bool:
@@ -156,7 +156,7 @@ class Client(Lane):
             return False
         if self.held_bytes < shared.backlog_bytes_max:
             return True
-        return not self.running_reads and self.engine is not None and self.engine.is_starved
+        return not self.running_reads and self.engine is not None and self.engine.sender.is_starved
 
     def _has_memory(self, size: int, is_overdue: bool = False) -> bool:
         used, limit = self.memory.used, self.shared.response_bytes_max
@@ -165,7 +165,7 @@ class Client(Lane):
         held = min(self.held_bytes, used)
         if size <= SMALL_BYTES:
             # Always admit a client with no unread data, even if its own large reads hold all the memory.
-            unread = self.reserved_bytes if self.engine is None else self.engine.queued_bytes
+            unread = self.reserved_bytes if self.engine is None else self.engine.sender.queued_bytes
             return not unread or used + held < limit // 4 * 3
         if is_overdue and size < limit // 8:
             return used + held < limit // 8 * 5

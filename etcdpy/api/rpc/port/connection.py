@@ -131,7 +131,7 @@ class Connection(asyncio.Protocol):
             # Defer the flush, because many running RPCs will probably complete in this iteration. Clients
             # send a PING with almost every batch of requests, and sending its acknowledgement together with
             # the responses saves a system call.
-            if engine.has_output or grpc.batching_calls:
+            if engine.sender.has_output or grpc.batching_calls:
                 self.schedule_flush()
         else:
             self.flush()
@@ -213,10 +213,10 @@ class Connection(asyncio.Protocol):
         )
         if self.is_in_backlog or queue.written_bytes >= TURN_WRITE_BYTES_MAX:
             bytes_max = 0
-        queued_before = engine.queued_bytes
+        queued_before = engine.sender.queued_bytes
         # `on_writable` callbacks may queue more data, which is written in a later iteration.
         self._is_in_engine = True
-        data = engine.data_to_send(bytes_max)
+        data = engine.sender.data_to_send(bytes_max)
         self._is_in_engine = False
         if data:
             if queued_before:
@@ -224,7 +224,7 @@ class Connection(asyncio.Protocol):
             self.transport.write(data)
         if shared.waiting_clients:
             shared.wake()
-        has_output = queued_before > 0 and engine.has_output
+        has_output = queued_before > 0 and engine.sender.has_output
         if engine.closed or (engine.is_draining and engine.drained and not has_output):
             self._close(engine, grpc)
             return
@@ -254,14 +254,14 @@ class Connection(asyncio.Protocol):
     def pause_writing(self) -> None:
         """Pause the engine's output: the transport's buffer is full."""
         if self._engine is not None:
-            self._engine.pause_writing()
+            self._engine.sender.pause_writing()
             self._set_socket_bytes(self.transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
         """Resume the engine's output."""
         if self._engine is not None:
             self._set_socket_bytes(0)
-            self._engine.resume_writing()
+            self._engine.sender.resume_writing()
             self.flush()
 
     def _set_socket_bytes(self, size: int) -> None:
@@ -335,7 +335,7 @@ class Connection(asyncio.Protocol):
     @property
     def queued_bytes(self) -> int:
         """Bytes of responses that the client has not read."""
-        return 0 if self._engine is None else self._engine.queued_bytes
+        return 0 if self._engine is None else self._engine.sender.queued_bytes
 
 
 class Flushable(Protocol):

@@ -129,7 +129,7 @@ class GrpcConnection:
             if route.is_http and self.serves_http:
                 self._start_http_request(stream_id, headers, end_stream)
             else:
-                self.engine.send_headers(stream_id, route.refusal, end_stream=True)
+                self.engine.sender.send_headers(stream_id, route.refusal, end_stream=True)
             return
         call = Http2Call(self, stream_id, headers.path, route, self._peer)
         if route.method is None:
@@ -249,7 +249,7 @@ class GrpcConnection:
 
     def _start_http_request(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
         if len(self._http_requests) >= self.port.limits.http_requests_max:
-            self.engine.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
+            self.engine.sender.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
             return
         request = self._http_requests[stream_id] = Http2Request(self, stream_id, headers)
         request.run(self.port.http1.start(request))
@@ -284,7 +284,7 @@ class GrpcConnection:
         is_short = shared.request_bytes > shared.request_bytes_max // 8
         if request_bytes <= REQUEST_BACKLOG_BYTES and not is_short:
             return True
-        if self.engine.first_window > NARROW_WINDOW_BYTES:
+        if self.engine.windows.first_window > NARROW_WINDOW_BYTES:
             self.narrow_window()
             if is_short:
                 self.port.narrow_windows()
@@ -292,8 +292,8 @@ class GrpcConnection:
 
     def narrow_window(self) -> None:
         """Shrink the stream windows, so that the client can send only the start of each request."""
-        if self.engine.first_window > NARROW_WINDOW_BYTES:
-            self.engine.set_first_window(NARROW_WINDOW_BYTES)
+        if self.engine.windows.first_window > NARROW_WINDOW_BYTES:
+            self.engine.windows.set_first_window(NARROW_WINDOW_BYTES)
             self.schedule_flush()
 
     @property
@@ -306,11 +306,11 @@ class GrpcConnection:
         """Restore the normal stream window once the request backlog has cleared."""
         shared, limits = self.shared, self.port.http2_limits
         if (
-            self.engine.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
+            self.engine.windows.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
             and self.request_bytes <= REQUEST_BACKLOG_BYTES // 4
             and shared.request_bytes <= shared.request_bytes_max // 16
         ):
-            self.engine.set_first_window(min(limits.first_window_bytes, limits.stream_window_bytes))
+            self.engine.windows.set_first_window(min(limits.first_window_bytes, limits.stream_window_bytes))
 
 
 class Http2Call(Call):
@@ -401,7 +401,7 @@ class Http2Call(Call):
         """
         if self._deliver_messages(1, inflate=False):
             self._is_working = True
-            self._connection.engine.pause_reading(self.stream_id)
+            self._connection.engine.windows.pause_reading(self.stream_id)
             self._connection.work.run(self._work, self.client)
 
     def _work(self) -> None:
@@ -442,13 +442,13 @@ class Http2Call(Call):
     def _request_memory(self, reader: MessageReader) -> None:
         """Reserve memory for a large message, waiting if needed, and then let the client send the rest."""
         size, engine = reader.size + reader.missing_bytes, self._connection.engine
-        if size <= min(engine.first_window, SMALL_BYTES):
+        if size <= min(engine.windows.first_window, SMALL_BYTES):
             return
         self._receiving = _AWAITS_MEMORY
         if self.client.admits(Need.REQUEST, size):
             self._start_receiving()
         else:
-            engine.pause_reading(self.stream_id)
+            engine.windows.pause_reading(self.stream_id)
             self.client.wait(self, Need.REQUEST, size, self._start_receiving)
 
     def _start_receiving(self) -> None:
@@ -457,15 +457,15 @@ class Http2Call(Call):
         if self._receiving == _AWAITS_MEMORY and reader is not None:
             self._receiving = _HAS_MEMORY
             connection.shared.start_receiving(self, reader.size + reader.missing_bytes)
-            if reader.size + reader.missing_bytes > connection.engine.first_window:
-                connection.engine.expect(self.stream_id, reader.missing_bytes)
+            if reader.size + reader.missing_bytes > connection.engine.windows.first_window:
+                connection.engine.windows.expect(self.stream_id, reader.missing_bytes)
             self._continue_reading()
 
     def _stop_receiving(self) -> None:
         was_waiting, self._receiving = self._receiving == _AWAITS_MEMORY, _NO_LARGE_MESSAGE
         self._connection.shared.stop_receiving(self)
         if was_waiting and not self.is_paused and not self._is_working:
-            self._connection.engine.resume_reading(self.stream_id)
+            self._connection.engine.windows.resume_reading(self.stream_id)
 
     def deliver(self, message: bytes) -> None:
         """Pass a request message to the handler."""
@@ -530,7 +530,7 @@ class Http2Call(Call):
         """Stop delivering request messages. The client can send until the stream's window is full."""
         if not self.is_paused:
             self.is_paused = True
-            self._connection.engine.pause_reading(self.stream_id)
+            self._connection.engine.windows.pause_reading(self.stream_id)
 
     def resume_reading(self) -> None:
         """Deliver the messages that were buffered while paused, then resume reading."""
@@ -545,7 +545,7 @@ class Http2Call(Call):
         if self.is_paused or self._is_working or self._closed:
             return
         if self._receiving != _AWAITS_MEMORY:
-            self._connection.engine.resume_reading(self.stream_id)
+            self._connection.engine.windows.resume_reading(self.stream_id)
         self._connection.schedule_flush()
         if self._request_state == _ENDED:
             self._deliver_end()
@@ -564,13 +564,13 @@ class Http2Call(Call):
         counts.reply_bytes += size
         engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # flag byte 0: uncompressed
         if size <= LARGE_REPLY_BYTES:
-            engine.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
+            engine.sender.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
             self._end()
             connection.schedule_flush()
             return
-        engine.send_headers(self.stream_id, _RESPONSE)
-        engine.send_data(self.stream_id, (prefix, message))  # avoids copying the message
-        engine.send_headers(self.stream_id, _OK, end_stream=True)
+        engine.sender.send_headers(self.stream_id, _RESPONSE)
+        engine.sender.send_data(self.stream_id, (prefix, message))  # avoids copying the message
+        engine.sender.send_headers(self.stream_id, _OK, end_stream=True)
         self._end()
         connection.schedule_flush()
         self.client.note_reply(size)
@@ -587,9 +587,9 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += length
-        engine.send_headers(self.stream_id, _RESPONSE)
-        engine.send_many_parts(self.stream_id, b"\0" + length.to_bytes(4, "big") + head, parts, size)
-        engine.send_headers(self.stream_id, _OK, end_stream=True)
+        engine.sender.send_headers(self.stream_id, _RESPONSE)
+        engine.sender.send_many_parts(self.stream_id, b"\0" + length.to_bytes(4, "big") + head, parts, size)
+        engine.sender.send_headers(self.stream_id, _OK, end_stream=True)
         self._end()
         connection.schedule_flush()
 
@@ -601,7 +601,7 @@ class Http2Call(Call):
     def start_long_reply(self, size: int) -> None:
         """Send the response headers and the length prefix of a unary response."""
         self._sent_headers = True
-        self._connection.engine.send_headers(self.stream_id, _RESPONSE)
+        self._connection.engine.sender.send_headers(self.stream_id, _RESPONSE)
         self.counts.reply_bytes += size
         self._unsent_bytes = PREFIX_BYTES + size
         self.continue_long_reply([b"\0" + size.to_bytes(4, "big")])
@@ -610,7 +610,7 @@ class Http2Call(Call):
         """Send the next parts of the response started by `start_long_reply`."""
         if not self._closed:
             self._unsent_bytes -= sum(map(len, parts))
-            self._connection.engine.send_data(self.stream_id, parts)
+            self._connection.engine.sender.send_data(self.stream_id, parts)
             self._connection.schedule_flush()
 
     def send(self, message: bytes) -> None:
@@ -658,9 +658,9 @@ class Http2Call(Call):
         engine = self._connection.engine
         if not self._sent_headers:
             self._sent_headers = True
-            engine.send_headers(self.stream_id, _RESPONSE)
+            engine.sender.send_headers(self.stream_id, _RESPONSE)
         # Join small batches, because the engine's cost grows with the part count. Avoid copying large ones.
-        engine.send_data(self.stream_id, b"".join(batch) if size <= 2 * BATCH_BYTES else batch)
+        engine.sender.send_data(self.stream_id, b"".join(batch) if size <= 2 * BATCH_BYTES else batch)
 
     def finish(self) -> None:
         """End the call with status OK, after all previously sent messages."""
@@ -672,8 +672,8 @@ class Http2Call(Call):
         self.flush_batch()
         self.counts.replied += 1
         if not self._sent_headers:
-            self._connection.engine.send_headers(self.stream_id, _RESPONSE)
-        self._connection.engine.send_headers(self.stream_id, _OK, end_stream=True)
+            self._connection.engine.sender.send_headers(self.stream_id, _RESPONSE)
+        self._connection.engine.sender.send_headers(self.stream_id, _OK, end_stream=True)
         self._end()
         self._connection.schedule_flush()
 
@@ -689,7 +689,7 @@ class Http2Call(Call):
         if error.code is Code.RESOURCE_EXHAUSTED and error.message in _REFUSALS:
             self._connection.port.report_refusal(self.client, error.message)
         trailers = _failure(error.code, error.message, self._sent_headers)
-        self._connection.engine.send_headers(self.stream_id, trailers, end_stream=True)
+        self._connection.engine.sender.send_headers(self.stream_id, trailers, end_stream=True)
         self._end()
         self._connection.schedule_flush()
 
@@ -699,7 +699,7 @@ class Http2Call(Call):
         If we sent trailers instead, some clients would treat the partial message as complete.
         """
         self._count_failure(Code.INTERNAL)
-        self._connection.engine.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
+        self._connection.engine.sender.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
         self._end()
         self._connection.schedule_flush()
 
@@ -742,7 +742,7 @@ class Http2Call(Call):
     @property
     def pending_bytes(self) -> int:
         """Bytes in the current batch and in the engine's send queue for this stream."""
-        return self._batch_bytes + self._connection.engine.pending_bytes(self.stream_id)
+        return self._batch_bytes + self._connection.engine.sender.pending_bytes(self.stream_id)
 
     @property
     def closed(self) -> bool:

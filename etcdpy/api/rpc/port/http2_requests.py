@@ -70,7 +70,7 @@ class Http2Request(MultiplexedRequest):
         if end_stream:
             self.body.end()
         elif self.body.buffered_bytes > BUFFERED_BYTES:
-            self._connection.engine.pause_reading(self._stream_id)
+            self._connection.engine.windows.pause_reading(self._stream_id)
 
     def cancel(self) -> None:
         """Cancel the handler, because the stream was reset."""
@@ -93,32 +93,33 @@ class Http2Request(MultiplexedRequest):
         if body is not None and status != 204:
             fields.append(("content-length", str(len(body))))
         has_body = body is None or (bool(body) and self.method != "HEAD")
-        self._connection.engine.send_headers(self._stream_id, fields, end_stream=not has_body)
+        self._connection.engine.sender.send_headers(self._stream_id, fields, end_stream=not has_body)
         if body and has_body:
-            self._connection.engine.send_data(self._stream_id, body, end_stream=True)
+            self._connection.engine.sender.send_data(self._stream_id, body, end_stream=True)
         self._connection.schedule_flush()
 
     def send(self, *pieces: bytes) -> None:
         """Send parts of the response body."""
         if not self._has_ended and self.method != "HEAD":
-            self._connection.engine.send_data(self._stream_id, pieces)
+            self._connection.engine.sender.send_data(self._stream_id, pieces)
             self._connection.schedule_flush()
 
     def end(self) -> None:
         """End a response that was sent in parts."""
         if not self._has_ended:
-            self._connection.engine.send_data(self._stream_id, b"", end_stream=True)
+            self._connection.engine.sender.send_data(self._stream_id, b"", end_stream=True)
             self._connection.schedule_flush()
 
     def abort(self) -> None:
         """Reset the stream."""
         if not self._has_ended:
-            self._connection.engine.reset_stream(self._stream_id, ErrorCode.INTERNAL_ERROR)
+            self._connection.engine.sender.reset_stream(self._stream_id, ErrorCode.INTERNAL_ERROR)
             self._connection.schedule_flush()
 
     async def drain(self) -> None:
         """Wait until the client has read most of the data sent."""
-        while not self._has_ended and self._connection.engine.pending_bytes(self._stream_id) > WRITABLE_BYTES:
+        sender = self._connection.engine.sender
+        while not self._has_ended and sender.pending_bytes(self._stream_id) > WRITABLE_BYTES:
             self._drained.clear()
             await self._drained.wait()
         if self._has_ended:
@@ -127,5 +128,5 @@ class Http2Request(MultiplexedRequest):
 
 def _resume_body(connection: GrpcConnection, stream_id: int) -> None:
     """Reopen a stream's window. This is not a method, to avoid a cycle between request and body."""
-    connection.engine.resume_reading(stream_id)
+    connection.engine.windows.resume_reading(stream_id)
     connection.schedule_flush()
