@@ -195,7 +195,6 @@ class Invocation:
     options: Options
 
     def run(self) -> None:
-        """Run the command."""
         assert self.command.run is not None, f"{self.command.path} has no function to run"
         self.command.run(self.arguments, self.options)
 

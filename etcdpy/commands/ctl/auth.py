@@ -62,7 +62,6 @@ def auth_enable(arguments: Sequence[str], options: Options) -> None:
 
 
 def auth_disable(arguments: Sequence[str], options: Options) -> None:
-    """Disable authentication."""
     check_argument_count(arguments, 0, "auth disable command does not accept any arguments")
     open_client(options).call(rpcs.AUTH_DISABLE, pb.AuthDisableRequest())
     write("Authentication Disabled\n")
@@ -107,7 +106,6 @@ def _read_new_password(name: str, options: Options) -> str:
 
 
 def user_delete(arguments: Sequence[str], options: Options) -> None:
-    """Delete a user."""
     check_argument_count(arguments, 1, "user delete command requires user name as its argument")
     client = open_client(options)
     request = pb.AuthUserDeleteRequest(name=arguments[0])
@@ -132,7 +130,6 @@ def user_get(arguments: Sequence[str], options: Options) -> None:
 
 
 def user_list(arguments: Sequence[str], options: Options) -> None:
-    """List all users."""
     check_argument_count(arguments, 0, "user list command requires no arguments")
     client = open_client(options)
     client.printer.show(responses.users(_call(client, rpcs.USER_LIST, pb.AuthUserListRequest())))
@@ -148,7 +145,6 @@ def user_passwd(arguments: Sequence[str], options: Options) -> None:
 
 
 def user_grant_role(arguments: Sequence[str], options: Options) -> None:
-    """Grant a role to a user."""
     check_argument_count(arguments, 2, "user grant command requires user name and role name as its argument")
     user, role = arguments
     client = open_client(options)
@@ -157,7 +153,6 @@ def user_grant_role(arguments: Sequence[str], options: Options) -> None:
 
 
 def user_revoke_role(arguments: Sequence[str], options: Options) -> None:
-    """Revoke a role from a user."""
     check_argument_count(arguments, 2, "user revoke-role requires user name and role name as its argument")
     user, role = arguments
     client = open_client(options)
@@ -166,14 +161,12 @@ def user_revoke_role(arguments: Sequence[str], options: Options) -> None:
 
 
 def role_add(arguments: Sequence[str], options: Options) -> None:
-    """Add a role."""
     check_argument_count(arguments, 1, "role add command requires role name as its argument")
     client = open_client(options)
     _confirm(client, rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=arguments[0]), f"Role {arguments[0]} created")
 
 
 def role_delete(arguments: Sequence[str], options: Options) -> None:
-    """Delete a role."""
     check_argument_count(arguments, 1, "role delete command requires role name as its argument")
     client = open_client(options)
     request = pb.AuthRoleDeleteRequest(role=arguments[0])
@@ -189,7 +182,6 @@ def role_get(arguments: Sequence[str], options: Options) -> None:
 
 
 def role_list(arguments: Sequence[str], options: Options) -> None:
-    """List all roles."""
     check_argument_count(arguments, 0, "role list command requires no arguments")
     client = open_client(options)
     client.printer.show(responses.roles(_call(client, rpcs.ROLE_LIST, pb.AuthRoleListRequest())))

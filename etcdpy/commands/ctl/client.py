@@ -156,7 +156,6 @@ class CommandClient:
         return client
 
     def close(self) -> None:
-        """Close the connections."""
         self.caller.is_closed = True
         self.transport.close()
 

@@ -80,7 +80,6 @@ def _check_urls(urls: Sequence[str]) -> None:
 
 
 def member_remove(arguments: Sequence[str], options: Options) -> None:
-    """Remove a member from the cluster."""
     member = _parse_member_id(arguments)
     client = open_client(options)
     response = client.call(rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member))
@@ -147,7 +146,6 @@ def downgrade_enable(arguments: Sequence[str], options: Options) -> None:
 
 
 def downgrade_cancel(arguments: Sequence[str], options: Options) -> None:
-    """Cancel the downgrade."""
     _downgrade(options, "cancel", pb.DowngradeRequest.CANCEL, "")
 
 

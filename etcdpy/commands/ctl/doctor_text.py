@@ -21,7 +21,6 @@ HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
 
 
 def report_text(report: Report, *, has_borders: bool, program: Program | None = None) -> str:
-    """Format a report."""
     verdict = f"{report.level.name}: {report.title}."
     if report.unchecked and not report.findings:
         verdict = f"{report.level.name}: Nothing was found, but some checks were not possible."

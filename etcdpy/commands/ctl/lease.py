@@ -60,7 +60,6 @@ def time_to_live(arguments: Sequence[str], options: Options) -> None:
 
 
 def leases(arguments: Sequence[str], options: Options) -> None:
-    """List all leases."""
     client = open_client(options)
     response = client.call(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest(), code=EXIT_BAD_CONNECTION)
     client.printer.show(responses.leases(response))

@@ -161,7 +161,6 @@ def member_change(response: Any, text: str, printer: Printer) -> Output:
 
 
 def member_list(response: pb.MemberListResponse, printer: Printer) -> Output:
-    """Return the output of `member list`."""
     headings = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"]
     rows = [
         [

@@ -52,7 +52,6 @@ class BidirectionalStream:
         self._is_closed = False
 
     def send(self, request: Message) -> None:
-        """Send a request."""
         self._stream.send(request)
 
     def responses(self) -> Iterator[Any]:

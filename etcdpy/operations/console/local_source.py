@@ -68,7 +68,6 @@ class LocalSource:
         return rpc.response.FromString(self._read(read).SerializeToString())
 
     def is_auth_enabled(self) -> bool:
-        """Return whether authentication is enabled."""
         return self._read(lambda: self._member.state.auth.is_enabled)
 
     def with_details(self, contact: Contact) -> Contact:

@@ -23,7 +23,6 @@ class Durations:
 
     @property
     def count(self) -> int:
-        """The number of durations."""
         return self.buckets[-1][1] if self.buckets else 0
 
     def count_above(self, seconds: float) -> int:

@@ -111,7 +111,6 @@ class RemoteSource:
         self.url = self._dialer.url
 
     def close(self) -> None:
-        """Close the connection."""
         self._transport.close()
 
     def connect(self) -> Contact:

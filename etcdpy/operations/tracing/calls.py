@@ -230,7 +230,6 @@ class WatchCall(TracedCall):
 
 
 def watch_attributes(request: pb.WatchCreateRequest) -> dict[str, str | int | bool]:
-    """Return the span attributes for a watch request."""
     return {
         "key": text(request.key or b"\0"),
         "range_end": "" if request.range_end == b"\0" else text(request.range_end),

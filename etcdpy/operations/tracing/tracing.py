@@ -105,7 +105,6 @@ class Tracing:
         return ServerCall(call, span)
 
     def start_span(self, parent: Span, name: str, attributes: dict[str, str | int | bool]) -> Span:
-        """Start the span of an operation."""
         return self._tracer.start_span(name, set_span_in_context(parent, NO_CONTEXT), attributes=attributes)
 
     # Method handlers.

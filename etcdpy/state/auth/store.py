@@ -217,7 +217,6 @@ class AuthStore:
         return not self.is_enabled or info.username in self._admins
 
     def has_role(self, username: str, role: str) -> bool:
-        """Return whether a user has a role."""
         user = self._users.get(username)
         return user is not None and encode_name(role) in user.roles
 
@@ -265,7 +264,6 @@ class AuthStore:
     # Enabling and disabling.
 
     def enable(self, request: pb.AuthEnableRequest) -> pb.AuthEnableResponse:
-        """Enable auth."""
         if not self.is_enabled:
             root = self._users.get(ROOT)
             if root is None:
@@ -349,7 +347,6 @@ class AuthStore:
         return pb.AuthUserGrantRoleResponse()
 
     def user_revoke_role(self, request: pb.AuthUserRevokeRoleRequest) -> pb.AuthUserRevokeRoleResponse:
-        """Revoke a role from a user."""
         if self.is_enabled and request.name == ROOT and request.role == ROOT:
             raise InvalidAuthMgmt
         user = self._user(request.name)
