@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from jwt.algorithms import HMACAlgorithm
 
 from etcdpy.state.auth.errors import BadTokenOptions, TokenNotSigned, VerifyOnlyKey
-from etcdpy.state.auth.tokens import AuthInfo
+from etcdpy.state.auth.tokens import AuthInfo, Tokens
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -67,8 +67,11 @@ class Keys:
     verifying: Any
 
 
-class JwtTokens:
-    """Implements `Tokens` with one signing method and one key."""
+class JwtTokens(Tokens):
+    """Tokens with one signing method and one key. Verifying one needs neither state nor a log entry.
+
+    Disabling auth or changing a user increments the auth revision, which makes all tokens stale.
+    """
 
     def __init__(self, method: str, keys: Keys, ttl_s: float, unix_clock: Callable[[], float]) -> None:
         self._method = method
@@ -84,7 +87,7 @@ class JwtTokens:
         """Return an empty prefix, because a signed token has no random part."""
         return ""
 
-    def assign(self, username: str, revision: int, word: str, index: int, password_id: str = "") -> str:
+    def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
         """Sign a token.
 
         Raises:
@@ -129,19 +132,6 @@ class JwtTokens:
             begins_at = _number(claims["nbf"])
             return begins_at is not None and now >= begins_at
         return True
-
-    def required_index(self, token: str) -> int:
-        """Return 0, because a signed token can be verified without waiting for a log entry."""
-        return 0
-
-    def enable(self) -> None:
-        """Do nothing, because signed tokens need no state."""
-
-    def disable(self) -> None:
-        """Do nothing. Disabling auth increments the auth revision, which makes all tokens stale."""
-
-    def invalidate_user(self, username: str) -> None:
-        """Do nothing. Changing a user increments the auth revision, which makes all tokens stale."""
 
 
 class _AnySecret(HMACAlgorithm):

@@ -10,7 +10,7 @@ The state is stored in three backend buckets in etcd's format: `auth` (enabled, 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
 
@@ -45,9 +45,8 @@ from etcdpy.state.auth.tokens import NO_USER, AuthInfo
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from etcdpy.state.auth.tokens import Tokens
+    from etcdpy.state.cluster.membership import BucketWriter
 
 ROOT: Final = "root"
 """Name of the admin user, which must exist while auth is enabled, and of the role with all permissions."""
@@ -64,22 +63,6 @@ SHARED_PERMISSIONS_MIN: Final = 32
 _ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
 
 
-class AuthBackend(Protocol):
-    """The part of the backend that `AuthStore` uses."""
-
-    def get(self, bucket: Bucket, key: bytes, /) -> bytes | None:
-        """Return the value of a key."""
-
-    def put(self, bucket: Bucket, key: bytes, value: bytes, /) -> None:
-        """Store a key and its value."""
-
-    def delete(self, bucket: Bucket, key: bytes, /) -> None:
-        """Delete a key."""
-
-    def items(self, bucket: Bucket, /) -> Iterable[tuple[bytes, bytes]]:
-        """Return all keys and values of a bucket, in key order."""
-
-
 class AuthStore:
     """All users and roles of a cluster.
 
@@ -91,7 +74,7 @@ class AuthStore:
     """
 
     def __init__(
-        self, backend: AuthBackend, tokens: Tokens, *, bcrypt_cost: int = passwords.COST_DEFAULT
+        self, backend: BucketWriter, tokens: Tokens, *, bcrypt_cost: int = passwords.COST_DEFAULT
     ) -> None:
         self._backend = backend
         self.tokens = tokens

@@ -17,7 +17,7 @@ import secrets
 import string
 from collections import OrderedDict
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.auth.errors import AuthFailed, BadTokenOptions
 
@@ -46,8 +46,8 @@ class AuthInfo:
 NO_USER: Final = AuthInfo("", 0)
 
 
-class Tokens(Protocol):
-    """A token provider (`--auth-token`)."""
+class Tokens:
+    """A token provider (`--auth-token`). The defaults create no tokens, accept none and keep no state."""
 
     def new_token_prefix(self) -> str:
         """Return the random part of a new token. It goes into the log, so all members create the same token.
@@ -55,6 +55,7 @@ class Tokens(Protocol):
         Raises:
             AuthFailed: tokens are disabled.
         """
+        raise AuthFailed
 
     def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
         """Create the token of a login when its log entry `index` is applied.
@@ -62,12 +63,15 @@ class Tokens(Protocol):
         Raises:
             VerifyOnlyKey, TokenNotSigned: this member cannot sign.
         """
+        raise AuthFailed
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
         """Return the user of a token at the current `revision`, or None for an invalid token."""
+        return None
 
     def required_index(self, token: str) -> int:
         """Return the log index that has to be applied before `identify` can check the token, or 0."""
+        return 0
 
     def enable(self) -> None:
         """Start to accept tokens, after auth has been enabled."""
@@ -79,36 +83,11 @@ class Tokens(Protocol):
         """Remove the tokens of a user that was deleted or has a new password."""
 
 
-class NoTokens:
+class NoTokens(Tokens):
     """The provider for `--auth-token=''`: users can only be identified by their certificates."""
 
-    def new_token_prefix(self) -> str:
-        """Raise AuthFailed, because tokens are disabled."""
-        raise AuthFailed
 
-    def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
-        """Raise AuthFailed, because tokens are disabled."""
-        raise AuthFailed
-
-    def identify(self, token: str, revision: int) -> AuthInfo | None:
-        """Return None: every token is invalid."""
-        return None
-
-    def required_index(self, token: str) -> int:
-        """Return 0: no log entry makes a token valid."""
-        return 0
-
-    def enable(self) -> None:
-        """Do nothing, because there are no tokens."""
-
-    def disable(self) -> None:
-        """Do nothing, because there are no tokens."""
-
-    def invalidate_user(self, username: str) -> None:
-        """Do nothing, because there are no tokens."""
-
-
-class SimpleTokens:
+class SimpleTokens(Tokens):
     """Random tokens, kept in a table on every member.
 
     Args:
@@ -167,17 +146,14 @@ class SimpleTokens:
         return min(int(parts[1][:20]) + 1, INDEX_MAX)
 
     def enable(self) -> None:
-        """Start to store tokens."""
         self._is_enabled = True
 
     def disable(self) -> None:
-        """Remove all tokens."""
         self._is_enabled = False
         self._uses.clear()
         self._tokens_by_user.clear()
 
     def invalidate_user(self, username: str) -> None:
-        """Remove the tokens of a user."""
         for token in self._tokens_by_user.pop(username, ()):
             del self._uses[token]
 

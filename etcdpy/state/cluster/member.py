@@ -8,7 +8,7 @@ escaped.
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.state.cluster.ids import ID_MAX
@@ -38,9 +38,6 @@ class MemberRecord:
     @property
     def is_started(self) -> bool:
         return self.name != ""
-
-    def with_attributes(self, name: str, client_urls: Iterable[str]) -> MemberRecord:
-        return replace(self, name=name, client_urls=tuple(client_urls))
 
 
 @dataclass(frozen=True, slots=True)

@@ -94,7 +94,7 @@ class CorruptMembership(Exception):
 
 
 class BucketWriter(Protocol):
-    """The part of the backend that `Membership` uses."""
+    """The part of the backend that `Membership`, `AuthStore` and extensions use."""
 
     def put(self, bucket: Bucket, key: bytes, value: bytes) -> None: ...
 
@@ -226,7 +226,8 @@ class Membership:
         member = self._members.get(member_id)
         if member is None:
             return False
-        self._save(member.with_attributes(printable_name(name), map(printable_name, client_urls)))
+        urls = tuple(map(printable_name, client_urls))
+        self._save(replace(member, name=printable_name(name), client_urls=urls))
         if self.observer is not None:
             self.observer.attributes_published(member_id)
         return True

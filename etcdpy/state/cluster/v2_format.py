@@ -22,7 +22,7 @@ from etcdpy.state.cluster.member import (
     member_from_fields,
     string_list,
 )
-from etcdpy.state.cluster.version import BadVersion, Version
+from etcdpy.state.cluster.version import Version
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -92,13 +92,16 @@ def store_json(
 def load_store(data: bytes) -> ClusterState:
     """Read the membership from a dump. Other content is ignored. Raises MalformedStore."""
     try:
-        root = _children(_child(load_object(data), "Root"))
+        dump = load_object(data)
+        if "Root" not in dump:
+            raise MalformedMember("no Root")
+        root = _children(dump["Root"])
         cluster = _children(root.get("0", {}))
         members = dict(map(_load_member, _children(cluster.get(MEMBERS, {})).items()))
         removed = frozenset(parse_id(name) for name in _children(cluster.get(REMOVED, {})))
         version = _value(cluster[VERSION]) if VERSION in cluster else None
         return ClusterState(members, removed, Version.parse(version) if version is not None else None)
-    except (MalformedMember, BadVersion, ValueError) as error:
+    except ValueError as error:
         raise MalformedStore(f"raft snapshot data: {error}") from error
 
 
@@ -166,12 +169,6 @@ def _load_member(item: tuple[str, object]) -> tuple[int, MemberRecord]:
     if ATTRIBUTES in leaves:
         fields.update(load_object(_value(leaves[ATTRIBUTES]).encode()))
     return member_id, member_from_fields({**fields, "id": member_id})
-
-
-def _child(fields: Mapping[str, object], key: str) -> object:
-    if key not in fields:
-        raise MalformedMember(f"no {key}")
-    return fields[key]
 
 
 def _children(node: object) -> Mapping[str, object]:
