@@ -275,6 +275,11 @@ class SeenMember:
         """The state of the backup; None if the member has no backup or sent no metrics."""
         return None if self.metrics is None else self.metrics.backup
 
+    def is_set(self, flag: str) -> bool | None:
+        """Return whether a boolean flag has one of Go's spellings of true; None if it is not reported."""
+        text = self.metrics.flags.get(flag) if self.metrics else None
+        return None if text is None else text.lower() in ("1", "t", "true")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observations:

@@ -19,7 +19,7 @@ from etcdpy.operations.join.addresses import find_flaw
 from etcdpy.operations.join.decision import DiskUse, MemberList
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster import MemberRecord
-from etcdpy.state.cluster.urls import BadUrl, Url
+from etcdpy.state.cluster.urls import Url, valid_urls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -188,17 +188,6 @@ def describe_denial(error: Exception) -> str:
 
 def describe_failures(listings: Iterable[Listing]) -> str:
     return "; ".join(f"{one.url}: {one.error}" for one in listings if one.error is not None)
-
-
-def valid_urls(texts: Iterable[str]) -> list[Url]:
-    """Parse URLs that another member has reported, and leave out the invalid ones."""
-    urls = []
-    for text in texts:
-        try:
-            urls.append(Url.parse(text))
-        except BadUrl:
-            continue
-    return urls
 
 
 async def _connect(url: Url) -> None:

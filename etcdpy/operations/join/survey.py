@@ -8,6 +8,7 @@ because every release of etcd and etcdpy performs a linearizable read for it.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
@@ -15,10 +16,11 @@ from etcdpy.api.peer.calls import try_urls
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.net.http1.name_lookups import find_addresses
 from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
-from etcdpy.operations.join.cluster_api import describe_denial, describe_failures, is_denial, valid_urls
+from etcdpy.operations.join.cluster_api import describe_denial, describe_failures, is_denial
 from etcdpy.operations.join.decision import MemberList, Seen
 from etcdpy.operations.join.waiting_port import EMPTY_URLS
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
+from etcdpy.state.cluster.urls import valid_urls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -204,8 +206,6 @@ async def _addresses(hosts: Iterable[str]) -> set[str]:
     """Return the hosts together with their IP addresses."""
     found = set(hosts)
     for host in tuple(found):
-        try:
+        with suppress(OSError):
             found.update(await find_addresses(host))
-        except OSError:
-            continue
     return found

@@ -90,6 +90,17 @@ def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
     return tuple(urls)
 
 
+def valid_urls(texts: Iterable[str]) -> list[Url]:
+    """Parse URLs that another member has reported, and leave out the invalid ones."""
+    urls = []
+    for text in texts:
+        try:
+            urls.append(Url.parse(text))
+        except BadUrl:
+            continue
+    return urls
+
+
 def split_url(given: str) -> tuple[str, str, str]:
     """Split a URL like Go's parser into scheme (in lower case), authority and the rest."""
     colon = given.find(":")

@@ -26,8 +26,6 @@ from etcdpy.operations.doctor.rules.quorum import MemberState, Quorum, find_quor
 if TYPE_CHECKING:
     from etcdpy.operations.doctor.observations import Observations, SeenMember
 
-__all__ = ["judge"]
-
 RULES: Final = (
     availability.check_endpoints,
     identity.check_clusters,

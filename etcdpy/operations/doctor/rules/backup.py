@@ -24,6 +24,7 @@ GAP_REPORTED_S: Final = 24 * 3600
 PRUNING_FAILURES_MAX: Final = 2
 # The threshold of the alert EtcdBackupFails. Members check the archive hourly.
 UNCHECKED_S_MAX: Final = 3 * 3600
+_UP_TO_DATE: Final = (MemberState.WORKS, MemberState.UNREACHABLE)
 # For each backup flag that has gone missing: the consequence, and how to confirm that this is intended.
 LOST_FLAGS: Final = {
     "backup-url": ("it makes no backup", "--backup-url=none"),
@@ -65,9 +66,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             tuple(member.id for member, _ in current),
         )
     archivers = [one for one in seen.members if one.backup or is_backup_learner(one, seen)]
-    if archivers and not any(
-        state_of(one, seen) in (MemberState.WORKS, MemberState.UNREACHABLE) for one in archivers
-    ):
+    if archivers and not any(state_of(one, seen) in _UP_TO_DATE for one in archivers):
         yield Finding(
             Severity.WARNING,
             "backup-stopped",
@@ -76,8 +75,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             tuple(member.id for member in archivers),
         )
     for member in seen.members:
-        closed_at = None if member.backup is None else member.backup.gap_closed_at
-        if closed_at is not None and seen.now - closed_at < GAP_REPORTED_S:
+        if member.backup is not None and _is_younger(member.backup.gap_closed_at, GAP_REPORTED_S, seen):
             yield Finding(
                 Severity.WARNING,
                 "backup-gap",
@@ -199,8 +197,7 @@ def _current_backups(seen: Observations) -> list[tuple[SeenMember, Backup]]:
     return [
         (member, member.backup)
         for member in seen.members
-        if member.backup is not None
-        and state_of(member, seen) in (MemberState.WORKS, MemberState.UNREACHABLE)
+        if member.backup is not None and state_of(member, seen) in _UP_TO_DATE
     ]
 
 

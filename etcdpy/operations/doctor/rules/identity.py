@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.doctor.observations import Contact, Observations
 
-# The spellings of true that Go accepts for a boolean flag, in lower case.
-_TRUE: Final = frozenset({"1", "t", "true"})
 # The reported start time of one process varies by less than this between requests.
 START_JITTER_S: Final = 2.0
 _KEEP_ONE: Final = (
@@ -172,7 +170,7 @@ def check_histories(seen: Observations) -> Iterator[Finding]:
 def check_force_flag(seen: Observations) -> Iterator[Finding]:
     """Report each member that runs with `--force-new-cluster` in a cluster of several members."""
     for member in seen.members if len(seen.members) > 1 else ():
-        if member.metrics and member.metrics.flags.get("force-new-cluster", "").lower() in _TRUE:
+        if member.is_set("force-new-cluster"):
             yield Finding(
                 Severity.WARNING,
                 "force-flag",

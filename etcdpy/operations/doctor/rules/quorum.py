@@ -39,6 +39,9 @@ class MemberState(Enum):
     UNSTARTED = auto()
 
 
+_WORKING: Final = (MemberState.WORKS, MemberState.LAGS, MemberState.UNREACHABLE)
+
+
 @dataclass(frozen=True, slots=True)
 class Quorum:
     """The state of the voting members.
@@ -62,10 +65,7 @@ def find_quorum(seen: Observations) -> Quorum:
     """Count the working voters, find the leader, and compute how many more voters may fail."""
     is_confirmed = _is_confirmed(seen)
     voters = [member for member in seen.members if not member.is_learner]
-    working = sum(
-        state_of(one, seen) in (MemberState.WORKS, MemberState.LAGS, MemberState.UNREACHABLE)
-        for one in voters
-    )
+    working = sum(state_of(one, seen) in _WORKING for one in voters)
     majority = len(voters) // 2 + 1
     if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
         working = max(working, majority)
@@ -95,12 +95,7 @@ def _refuses_writes(member: SeenMember) -> bool:
 def _can_stand_in(member: SeenMember, leader_id: int, seen: Observations) -> bool:
     """Return whether a voter can be part of a quorum, as far as its connections allow."""
     state = state_of(member, seen)
-    if has_full_volume(member) or state not in (
-        MemberState.WORKS,
-        MemberState.LAGS,
-        MemberState.UNREACHABLE,
-        MemberState.CUT_OFF,
-    ):
+    if has_full_volume(member) or state not in (*_WORKING, MemberState.CUT_OFF):
         return False
     if state is MemberState.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
         # Unless a broken link to the leader explains the failed read, it would fail under a new leader too.

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.timing import DAY_S, span_text
-from etcdpy.state.cluster.urls import BadUrl, Url
+from etcdpy.state.cluster.urls import Url, valid_urls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
 
 # Warn this long before expiry. cert-manager renews its default 90-day certificates 30 days before expiry.
 RENEWAL_S: Final = 28 * DAY_S
-_TRUE: Final = ("1", "t", "true")
 
 
 def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -26,7 +25,7 @@ def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
     for member in seen.members:
         ports = [("peer", port) for port in member.peer_ports.values()]
         contact = member.contact
-        if contact is not None and contact.failure is None and _has_tls(contact.url):
+        if contact is not None and contact.failure is None and contact.url.startswith(("https:", "unixs:")):
             ports.append(("client", contact.port))
         for kind, port in ports:
             if port is None:
@@ -55,7 +54,7 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
     for member in seen.members:
         if (contact := member.contact) is None or contact.failure is not None:
             continue
-        is_guarded = contact.port.needs_certificate if contact.port else _is_set(member, "client-cert-auth")
+        is_guarded = contact.port.needs_certificate if contact.port else member.is_set("client-cert-auth")
         urls = _network_urls(member, "listen-client-urls", (*member.client_urls, contact.url))
         open_urls = [url for url in urls if not url.is_secure or is_guarded is False]
         if open_urls and seen.is_auth_enabled is False:
@@ -77,7 +76,7 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
     for member in seen.members:
         if member.contact is None:
             continue
-        is_open = _is_set(member, "peer-client-cert-auth") is False or any(
+        is_open = member.is_set("peer-client-cert-auth") is False or any(
             port is not None and not port.needs_certificate for port in member.peer_ports.values()
         )
         urls = _network_urls(member, "listen-peer-urls", member.peer_urls)
@@ -95,19 +94,5 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
 def _network_urls(member: SeenMember, flag: str, otherwise: Iterable[str]) -> list[Url]:
     """Return the non-local URLs in a member's flag, or in `otherwise` if the flag is unknown."""
     listening = member.metrics.flags.get(flag) if member.metrics else None
-    urls = []
-    for text in listening.split(",") if listening else otherwise:
-        try:
-            urls.append(Url.parse(text))
-        except BadUrl:
-            continue  # nothing can listen at an invalid URL
+    urls = valid_urls(listening.split(",") if listening else otherwise)  # nothing listens at an invalid URL
     return [url for url in urls if not url.is_local]
-
-
-def _is_set(member: SeenMember, flag: str) -> bool | None:
-    text = member.metrics.flags.get(flag) if member.metrics else None
-    return None if text is None else text.lower() in _TRUE
-
-
-def _has_tls(url: str) -> bool:
-    return url.startswith(("https:", "unixs:"))
