@@ -60,8 +60,8 @@ def _bash(root: Command) -> str:
         f"        '{' '.join(words)}') next='{' '.join(_completions(root, command))}' ;;"
         for words, command in _paths(root)
     ]
-    names = "|".join(sorted({" ".join(words) for words, _ in _paths(root) if words}))
-    known = "|".join(f"'{name}'" for name in names.split("|"))
+    names = sorted({" ".join(words) for words, _ in _paths(root) if words})
+    known = "|".join(f"'{name}'" for name in names)
     return "\n".join(
         [
             f"{function}() {{",

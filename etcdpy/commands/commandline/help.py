@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR
@@ -55,7 +56,7 @@ def _subcommand_lines(root: Command, command: Command) -> list[str]:
         lines += ["", title or "Available Commands:"]
         lines += [
             f"  {child.name:{width}} {child.short}"
-            for child in sorted(listed, key=_name_of)
+            for child in sorted(listed, key=attrgetter("name"))
             if child.title == title
         ]
     return lines
@@ -73,14 +74,10 @@ def _groups_with_visible_flags(root: Command, command: Command) -> Iterator[Comm
             yield group
 
 
-def _name_of(item: Command | Flag) -> str:
-    return item.name
-
-
 def flag_lines(flags: Sequence[Flag]) -> list[str]:
     """Return one line for each flag, sorted by name."""
     labels = []
-    ordered = sorted(flags, key=_name_of)
+    ordered = sorted(flags, key=attrgetter("name"))
     for flag in ordered:
         label = flag.label if flag.short else f"    {flag.label}"
         labels.append(f"  {label} {flag.type_name}".rstrip())

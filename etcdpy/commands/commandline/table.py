@@ -16,7 +16,8 @@ def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     headings = [heading.upper().replace("_", " ") for heading in headings]
     rows = [[trim_space(cell) for cell in row] for row in rows]
     widths = [max(map(_display_width, column)) for column in zip(headings, *rows, strict=True)]
-    lines = [_border("┌┬┐", widths), _line([_centre(*pair) for pair in zip(headings, widths, strict=True)])]
+    centred = [f"{heading:^{width}}" for heading, width in zip(headings, widths, strict=True)]
+    lines = [_border("┌┬┐", widths), _line(centred)]
     if rows:
         lines.append(_border("├┼┤", widths))
     for row in rows:
@@ -41,12 +42,6 @@ def _border(corners: str, widths: Sequence[int]) -> str:
 
 def _line(cells: Sequence[str]) -> str:
     return "│" + "│".join(f" {cell} " for cell in cells) + "│\n"
-
-
-def _centre(text: str, width: int) -> str:
-    gap = width - len(text)
-    left = gap // 2
-    return " " * left + text + " " * (gap - left)
 
 
 def _display_width(text: str) -> int:

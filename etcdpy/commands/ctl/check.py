@@ -9,7 +9,6 @@ import random
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
@@ -51,14 +50,6 @@ CONNECTIONS_MAX: Final = 16
 MEMORY_METRIC: Final = "process_resident_memory_bytes"
 
 
-@dataclass(slots=True)
-class PutResults:
-    """Latencies and errors of the puts. All threads append to these lists."""
-
-    seconds: list[float] = field(default_factory=list)
-    errors: list[str] = field(default_factory=list)
-
-
 class LoadTest:
     """Concurrent clients that put random keys under a prefix."""
 
@@ -75,7 +66,9 @@ class LoadTest:
         self._connections = [
             client.for_endpoint(endpoints[number % len(endpoints)]) for number in range(count)
         ]
-        self.results = PutResults()
+        # Latencies and errors of the puts. All threads append to these lists.
+        self.seconds: list[float] = []
+        self.errors: list[str] = []
         self.duration_s = 0.0
 
     def check_prefix_is_unused(self, quotation_mark: str) -> None:
@@ -110,9 +103,9 @@ class LoadTest:
         try:
             connection.try_call(rpcs.PUT, pb.PutRequest(key=key, value=self._value), no_timeout=True)
         except EtcdError as error:
-            self.results.errors.append(go_error_text(error))
+            self.errors.append(go_error_text(error))
         else:
-            self.results.seconds.append(time.monotonic() - started)
+            self.seconds.append(time.monotonic() - started)
 
     def clean_up(self, options: Options) -> None:
         """Delete the test's keys, then compact and defragment if the flags request it."""
@@ -135,7 +128,7 @@ class LoadTest:
 
     def report_errors(self) -> bool:
         """Print the errors. Return whether there were any."""
-        errors = self.results.errors
+        errors = self.errors
         if errors:
             write("FAIL: too many errors\n")
             for text in sorted(set(errors)):
@@ -158,8 +151,8 @@ def perf(arguments: Sequence[str], options: Options) -> None:
     test.run(number / rate for number in range(rate * PERF_SECONDS))
     test.clean_up(options)
     has_passed = not test.report_errors()
-    times = test.results.seconds or [float("inf")]
-    put_rate = len(test.results.seconds) / test.duration_s
+    times = test.seconds or [float("inf")]
+    put_rate = len(test.seconds) / test.duration_s
     if put_rate / rate <= THROUGHPUT_MIN:
         write(f"FAIL: Throughput too low: {int(put_rate) + 1} writes/s\n")
         has_passed = False

@@ -22,7 +22,8 @@ JsonObject = dict[str, object]
 def message_json(message: Message) -> JsonObject:
     """Convert a protobuf message to a JSON object, in field number order."""
     fields: JsonObject = {}
-    for field in _sorted_fields(message):
+    declared: Any = message.DESCRIPTOR.fields
+    for field in sorted(declared, key=lambda field: field.number):
         oneof = field.containing_oneof
         if oneof is None:
             value = getattr(message, field.name)
@@ -33,11 +34,6 @@ def message_json(message: Message) -> JsonObject:
             value = None if name is None else {name: _value_json(getattr(message, name))}
             fields[oneof.name.capitalize()] = value
     return fields
-
-
-def _sorted_fields(message: Message) -> list[FieldDescriptor]:
-    fields: Any = message.DESCRIPTOR.fields
-    return sorted(fields, key=lambda field: int(field.number))
 
 
 def _is_single(field: FieldDescriptor) -> bool:

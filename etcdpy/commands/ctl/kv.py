@@ -46,6 +46,7 @@ SORT_ORDERS: Final = {
 }
 # Delay before a range is deleted, so that the user can interrupt the command.
 DELETE_DELAY_SECONDS: Final = 2.0
+MISSING_PUT_ARGUMENTS: Final = "put command needs 1 argument and input from stdin or 2 arguments"
 
 
 def get(arguments: Sequence[str], options: Options) -> None:
@@ -156,7 +157,7 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
     Raises CommandError.
     """
     if not arguments:
-        raise _missing_put_arguments()
+        raise CommandError(MISSING_PUT_ARGUMENTS, EXIT_BAD_ARGUMENTS)
     ignore_value, ignore_lease = options.is_set("ignore-value"), options.is_set("ignore-lease")
     if ignore_value and len(arguments) > 1:
         text = "put command needs only 1 argument when 'ignore-value' is set"
@@ -165,7 +166,7 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
     if not ignore_value:
         value = text_bytes(arguments[1]) if len(arguments) > 1 else sys.stdin.buffer.read()
         if len(arguments) == 1 and not value:
-            raise _missing_put_arguments()
+            raise CommandError(MISSING_PUT_ARGUMENTS, EXIT_BAD_ARGUMENTS)
     with value_errors("bad lease ID ({}), expecting ID in Hex"):
         lease = parse_int(options.text("lease"), 16)
     return pb.PutRequest(
@@ -175,12 +176,6 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
         prev_kv=options.is_set("prev-kv"),
         ignore_value=ignore_value,
         ignore_lease=ignore_lease,
-    )
-
-
-def _missing_put_arguments() -> CommandError:
-    return CommandError(
-        "put command needs 1 argument and input from stdin or 2 arguments", EXIT_BAD_ARGUMENTS
     )
 
 

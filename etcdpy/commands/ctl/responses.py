@@ -104,22 +104,14 @@ def _event_text(event: kv.Event, printer: Printer) -> bytes:
 
 def grant(response: pb.LeaseGrantResponse) -> Output:
     """Return the output of `lease grant`."""
-    return _lease(
-        response,
-        f"lease {response.ID:016x} granted with TTL({response.TTL}s)",
-        json_format.grant_json,
-        fields_format.grant,
-    )
+    text = f"lease {response.ID:016x} granted with TTL({response.TTL}s)"
+    return _lease(response, text, json_format.grant_json, fields_format.grant)
 
 
 def keep_alive(response: pb.LeaseKeepAliveResponse) -> Output:
     """Return the output of `lease keep-alive` for one renewal."""
-    return _lease(
-        response,
-        f"lease {response.ID:016x} keepalived with TTL({response.TTL})",
-        json_format.keep_alive_json,
-        fields_format.grant,
-    )
+    text = f"lease {response.ID:016x} keepalived with TTL({response.TTL})"
+    return _lease(response, text, json_format.keep_alive_json, fields_format.grant)
 
 
 def time_to_live(response: pb.LeaseTimeToLiveResponse, *, keys: bool) -> Output:
@@ -214,11 +206,8 @@ def endpoint_status(results: list[tuple[str, pb.StatusResponse]]) -> Output:
     headings = ["endpoint", "ID", "version", "storage version", "db size", "in use", "percentage not in use"]
     headings += ["quota", "is leader", "is learner", "raft term", "raft index", "raft applied index"]
     headings += ["errors", "downgrade target version", "downgrade enabled"]
-    return _endpoints(
-        (headings, [_status_row(endpoint, status) for endpoint, status in results]),
-        lambda: _endpoints_json(results, "Status"),
-        lambda in_hex: fields_format.endpoint_status(results, in_hex),
-    )
+    rows = [_status_row(endpoint, status) for endpoint, status in results]
+    return _endpoints(results, (headings, rows), "Status", fields_format.endpoint_status)
 
 
 def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
@@ -245,21 +234,19 @@ def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
 def endpoint_hash(results: list[tuple[str, pb.HashKVResponse]]) -> Output:
     """Return the output of `endpoint hashkv`."""
     rows = [[endpoint, str(response.hash), str(response.hash_revision)] for endpoint, response in results]
-    return _endpoints(
-        (["endpoint", "hash", "hash_revision"], rows),
-        lambda: _endpoints_json(results, "HashKV"),
-        lambda in_hex: fields_format.endpoint_hash(results, in_hex),
+    headings = ["endpoint", "hash", "hash_revision"]
+    return _endpoints(results, (headings, rows), "HashKV", fields_format.endpoint_hash)
+
+
+def _endpoints(
+    results: list[tuple[str, Any]], table: Table, json_name: str, fields: Callable[[Any, bool], Iterator[str]]
+) -> Output:
+    return Output(
+        simple=lambda: _comma_separated(table),
+        json=lambda: [{"Endpoint": url, json_name: json_format.message_json(one)} for url, one in results],
+        fields=lambda in_hex: fields(results, in_hex),
+        table=lambda: table,
     )
-
-
-def _endpoints_json(results: list[tuple[str, Any]], name: str) -> object:
-    return [
-        {"Endpoint": endpoint, name: json_format.message_json(response)} for endpoint, response in results
-    ]
-
-
-def _endpoints(table: Table, json: Callable[[], object], fields: Callable[[bool], Iterator[str]]) -> Output:
-    return Output(simple=lambda: _comma_separated(table), json=json, fields=fields, table=lambda: table)
 
 
 def _comma_separated(table: Table) -> str:

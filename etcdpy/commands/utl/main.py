@@ -52,7 +52,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True).run()
     except HelpRequested as request:
         sys.stdout.write(usage_text(ROOT, request.command))
-        return 0
     except UsageError as error:
         return report_usage_error(ROOT, error, f"Error: {error}\n")  # etcdutl repeats the error
     except CommandError as error:

@@ -106,11 +106,7 @@ class ProxySettings:
 
 
 class Proxy:
-    """A running proxy.
-
-    Attributes:
-        urls: where clients can connect.
-    """
+    """A running proxy."""
 
     def __init__(self, settings: ProxySettings, log: Logger) -> None:
         self._settings = settings
@@ -132,6 +128,7 @@ class Proxy:
 
     @property
     def urls(self) -> list[str]:
+        """Where clients can connect."""
         return self._listeners.urls
 
     # Methods.

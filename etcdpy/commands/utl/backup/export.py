@@ -39,17 +39,9 @@ def export(arguments: Sequence[str], options: Options) -> None:
         # Use a new cluster token: the old one would give the restored cluster the old cluster's id.
         token = f"{timeline.id}-{replay.index}-{revision}"
         _publish(_write_snapshot(replay, target), target)
-    command = shlex.join(
-        [
-            *(
-                "etcdutl",
-                "snapshot",
-                "restore",
-                os.path.join(".", target) if str(target)[0] == "-" else str(target),
-            ),
-            *(f"--bump-revision={bump}", "--mark-compacted", f"--initial-cluster-token={token}"),
-        ]
-    )
+    path = os.path.join(".", target) if str(target)[0] == "-" else str(target)
+    flags = (f"--bump-revision={bump}", "--mark-compacted", f"--initial-cluster-token={token}")
+    command = shlex.join(["etcdutl", "snapshot", "restore", path, *flags])
     fields = outcome.fields | {"file": str(target), "bump_revision": bump, "command": command}
     advice = "Restore it on each member with this command, adding the member's --data-dir and cluster flags:"
     write_result(
