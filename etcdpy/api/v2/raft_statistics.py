@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store import format_time
 from etcdpy.raft.messages import MessageType, Role
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Message
     from etcdpy.server.member import Member
+    from etcdpy.server.peers import Transport
 
 RATE_MESSAGES_MAX = 200
 RATE_SILENCE_S = 1.0
@@ -27,13 +28,6 @@ STATES = {
     Role.CANDIDATE: "StateCandidate",
     Role.PRE_CANDIDATE: "StatePreCandidate",
 }
-
-
-class RaftSender(Protocol):
-    """Sends messages to other members."""
-
-    def send(self, messages: Sequence[Message]) -> None:
-        """Send the messages."""
 
 
 class Rate:
@@ -97,7 +91,7 @@ class FollowerLatency:
 class Statistics:
     """Counts the append messages of one member."""
 
-    def __init__(self, member: Member, sender: RaftSender, now_ns: Callable[[], int]) -> None:
+    def __init__(self, member: Member, sender: Transport, now_ns: Callable[[], int]) -> None:
         self._member = member
         self._sender = sender
         self._now_ns = now_ns

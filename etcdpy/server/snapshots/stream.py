@@ -180,7 +180,7 @@ class OpenSnapshot:
 
 
 class SnapshotReader:
-    """Reads a snapshot for one caller. Implements `SnapshotSource` of the rpc package."""
+    """Reads a snapshot for one caller. Close it, whether or not it was read to the end."""
 
     def __init__(self, snapshot: OpenSnapshot) -> None:
         self._snapshot: OpenSnapshot | None = snapshot

@@ -12,52 +12,21 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.config.settings import Config
     from etcdpy.proto import rpc_pb2
     from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
     from etcdpy.server.counters import MemberMetrics
     from etcdpy.server.logins import Caller
+    from etcdpy.server.membership_changes import MemberChange
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.snapshots import SnapshotReader
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.state import State
     from etcdpy.state.auth import AuthInfo
     from etcdpy.state.mvcc import HashKV
-
-
-class LimitsView(Protocol):
-    """The settings that services need."""
-
-    @property
-    def max_request_bytes(self) -> int:
-        """The value of `--max-request-bytes`."""
-
-    @property
-    def max_txn_ops(self) -> int:
-        """The value of `--max-txn-ops`."""
-
-    @property
-    def client_cert_auth(self) -> bool:
-        """Whether `--client-cert-auth` is set."""
-
-
-class SnapshotSource(Protocol):
-    """A snapshot of the backend, in the file format that clients download."""
-
-    @property
-    def size_bytes(self) -> int:
-        """Size of the whole snapshot."""
-
-    @property
-    def version(self) -> str:
-        """Storage version."""
-
-    def read(self, size: int, /) -> bytes:
-        """Return the next `size` bytes, or fewer at the end. Raises OSError if it was aborted."""
-
-    def close(self) -> None:
-        """Release the snapshot, whether or not it has been read completely."""
 
 
 class AuthView(Protocol):
@@ -134,7 +103,7 @@ class MemberView(RoutedMember, Protocol):
         """Index of the last entry known to be committed."""
 
     @property
-    def config(self) -> LimitsView:
+    def config(self) -> Config:
         """The configuration."""
 
     @property
@@ -173,15 +142,7 @@ class MemberView(RoutedMember, Protocol):
     def member_list(self) -> list[rpc_pb2.Member]:
         """All members, sorted by id."""
 
-    def change_members(
-        self,
-        request: rpc_pb2.MemberAddRequest
-        | rpc_pb2.MemberRemoveRequest
-        | rpc_pb2.MemberUpdateRequest
-        | rpc_pb2.MemberPromoteRequest,
-        done: Done,
-        token: str = "",
-    ) -> None:
+    def change_members(self, request: MemberChange, done: Done, token: str = "") -> None:
         """Add, remove, update or promote a member. The response is the corresponding message.
 
         The token is forwarded to the leader, which decides about promotions and checks the permission again.
@@ -235,7 +196,7 @@ class MemberView(RoutedMember, Protocol):
     ) -> None:
         """Hash a password for a proposal. Raises PasswordTooLong."""
 
-    def open_snapshot(self, done: Callable[[SnapshotSource | None, Exception | None], None]) -> None:
+    def open_snapshot(self, done: Callable[[SnapshotReader | None, Exception | None], None]) -> None:
         """Create a snapshot of all applied entries.
 
         `done` receives either the snapshot, which it must close, or an error.

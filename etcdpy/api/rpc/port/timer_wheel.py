@@ -11,28 +11,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from asyncio import AbstractEventLoop, TimerHandle
 
 
 SLOT_S: Final = 0.01
 SLOTS: Final = 1024
 _MASK: Final = SLOTS - 1
-
-
-class Clock(Protocol):
-    """The part of an event loop that the wheel needs."""
-
-    def time(self) -> float:
-        """Return monotonic time in seconds."""
-
-    def call_later(self, delay: float, callback: Callable[[], object], /) -> Timer:
-        """Schedule a callback."""
-
-
-class Timer(Protocol):
-    """A scheduled callback."""
-
-    def cancel(self) -> None: ...
 
 
 class Expiring(Protocol):
@@ -47,14 +31,14 @@ class Expiring(Protocol):
 class TimerWheel:
     """Calls grouped into time slots by deadline. The timer stops when the wheel is empty."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: AbstractEventLoop) -> None:
         self._clock = clock
         self._slots: tuple[set[Expiring], ...] = tuple(set() for _ in range(SLOTS))
         self._later: set[Expiring] = set()
         """Calls whose deadline is more than one revolution of the wheel ahead."""
         self._position = 0
         """The earliest slot that has not expired yet. Only valid while the timer runs."""
-        self._timer: Timer | None = None
+        self._timer: TimerHandle | None = None
 
     def __len__(self) -> int:
         return sum(map(len, self._slots)) + len(self._later)

@@ -27,10 +27,11 @@ from etcdpy.server.errors import Stopped, UnknownMethod
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView, SnapshotSource
+    from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.services.health import Health
     from etcdpy.server.proposals import Result
     from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.snapshots import SnapshotReader
     from etcdpy.state.mvcc import HashKV, Store
 
 UNKNOWN_ALARM: Final = "etcdserver: unknown alarm type"
@@ -130,7 +131,7 @@ class Maintenance(Service):
         decode_request(SnapshotRequest, data)  # it has no fields, but must be well-formed
         check_admin(self._member, call)
 
-        def opened(source: SnapshotSource | None, error: Exception | None) -> None:
+        def opened(source: SnapshotReader | None, error: Exception | None) -> None:
             if source is None:
                 call.fail(_snapshot_error(error or Stopped()))
             elif call.closed:
@@ -167,7 +168,7 @@ class _SnapshotStream:
     Reading a chunk involves encoding its records, so each chunk is a separate scheduler step.
     """
 
-    def __init__(self, call: Call, source: SnapshotSource, scheduler: Scheduler) -> None:
+    def __init__(self, call: Call, source: SnapshotReader, scheduler: Scheduler) -> None:
         self._call = call
         self._source = source
         self._scheduler = scheduler
