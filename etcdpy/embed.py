@@ -30,7 +30,7 @@ if not __debug__:
 from etcdpy.api.peer.initial_cluster import find_cluster
 from etcdpy.api.peer.local_member import LocalMemberAdapter
 from etcdpy.api.peer.port import PeerPort, local_address_of
-from etcdpy.api.rpc.port.member_port import StatusSources, member_listeners
+from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.http.keys import V2Api
 from etcdpy.api.v2.raft_statistics import Statistics
@@ -200,14 +200,14 @@ class Server:
         published = self._loop.create_future()
         background = self._runtime.background
         background.publishing.on_published = lambda: None if published.done() else published.set_result(None)
-        sources = StatusSources(self._metric_families, lambda: raft_status(self.member.node))
         if self.config.enable_distributed_tracing:
             self._tracing = _tracing_type()(self.config, self.api)
         self._listeners = member_listeners(
             self.config,
             self.api,
             self.log,
-            sources=sources,
+            families=self._metric_families,
+            raft_status=lambda: raft_status(self.member.node),
             routes=self._routes,
             methods=() if self.backup is None else self.backup.methods,
             tracing=self._tracing,

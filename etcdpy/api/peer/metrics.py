@@ -6,6 +6,7 @@ heartbeats of an idle stream, are counted under id 0; etcd does the same.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics import Family, Histogram, doubling, labels
@@ -18,16 +19,14 @@ _SNAPSHOT_BOUNDS = doubling(0.1, 10)
 UNKNOWN_PEER = 0
 
 
-class SnapshotTransfers:
+@dataclass(slots=True)
+class TransferMetrics:
     """Counters of snapshot transfers in one direction."""
 
-    __slots__ = ("durations_s", "failed", "succeeded", "under_way")
-
-    def __init__(self) -> None:
-        self.under_way = 0
-        self.succeeded = 0
-        self.failed = 0
-        self.durations_s = Histogram(_SNAPSHOT_BOUNDS)
+    under_way: int = 0
+    succeeded: int = 0
+    failed: int = 0
+    durations_s: Histogram = field(default_factory=lambda: Histogram(_SNAPSHOT_BOUNDS))
 
     def finish(self, ok: bool, seconds: float) -> None:
         """Record the result of a finished transfer."""
@@ -44,32 +43,20 @@ class SnapshotTransfers:
         return not (self.under_way or self.succeeded or self.failed)
 
 
+@dataclass(slots=True)
 class PeerMetrics:
     """The counters of one peer."""
 
-    __slots__ = (
-        "active",
-        "disconnects",
-        "received_bytes",
-        "received_failures",
-        "received_snapshots",
-        "round_trips_s",
-        "sent_bytes",
-        "sent_failures",
-        "sent_snapshots",
-    )
-
-    def __init__(self) -> None:
-        self.active: bool | None = None
-        """Whether the peer is connected; None if it never was."""
-        self.disconnects = 0
-        self.sent_bytes = 0
-        self.sent_failures = 0
-        self.received_bytes = 0
-        self.received_failures = 0
-        self.round_trips_s = Histogram(_ROUND_TRIP_BOUNDS)
-        self.sent_snapshots = SnapshotTransfers()
-        self.received_snapshots = SnapshotTransfers()
+    active: bool | None = None
+    """Whether the peer is connected; None if it never was."""
+    disconnects: int = 0
+    sent_bytes: int = 0
+    sent_failures: int = 0
+    received_bytes: int = 0
+    received_failures: int = 0
+    round_trips_s: Histogram = field(default_factory=lambda: Histogram(_ROUND_TRIP_BOUNDS))
+    sent_snapshots: TransferMetrics = field(default_factory=TransferMetrics)
+    received_snapshots: TransferMetrics = field(default_factory=TransferMetrics)
 
 
 class TransportMetrics:

@@ -28,8 +28,6 @@ class RequestKind:
         failed: number of failed requests in the current batch.
     """
 
-    __slots__ = ("applied", "apply", "check", "failed", "name", "needs_space", "writes")
-
     def __init__(
         self,
         name: str,

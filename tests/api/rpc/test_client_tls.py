@@ -471,7 +471,7 @@ def test_every_cipher_suite_of_etcd_is_mapped_or_refused(authority: Authority, t
     server = authority.rsa_server()
     for name in OPENSSL_NAMES:
         config = Config(data_dir=tmp_path, **tls_settings(server, cipher_suites=(name,)))
-        context = ServerTls(config, log_of(LogRecorder())).context()
+        context = ServerTls(config, log_of(LogRecorder())).context
         assert OPENSSL_NAMES[name] in [one["name"] for one in context.get_ciphers()]
     for name in unsupported:
         config = Config(data_dir=tmp_path, **tls_settings(server, cipher_suites=(name,)))

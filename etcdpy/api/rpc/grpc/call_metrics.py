@@ -57,21 +57,6 @@ class SlowCallWarning:
 class CallCounts:
     """Counters for one method and client version, updated by the transports and the router."""
 
-    __slots__ = (
-        "batch_bytes",
-        "batch_pieces",
-        "extra_pieces",
-        "failed",
-        "handling",
-        "received",
-        "received_bytes",
-        "refused",
-        "replied",
-        "reply_bytes",
-        "slow",
-        "started",
-    )
-
     def __init__(self, slow: SlowCallWarning | None = None) -> None:
         self.slow = slow
         self.started = 0

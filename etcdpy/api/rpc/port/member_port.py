@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -28,22 +27,13 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Handler
 
 
-@dataclass(frozen=True, slots=True)
-class StatusSources:
-    """Callbacks through which the HTTP endpoints get data from the rest of the server."""
-
-    families: Callable[[], Iterable[Family]] = tuple
-    """Returns the metrics for `/metrics`."""
-    raft_status: Callable[[], Mapping[str, object]] = dict
-    """Returns the `raft.status` value for `/debug/vars`."""
-
-
 def member_listeners(
     config: Config,
     member: MemberView,
     log: Logger,
     limits: PortLimits | None = None,
-    sources: StatusSources | None = None,
+    families: Callable[[], Iterable[Family]] = tuple,
+    raft_status: Callable[[], Mapping[str, object]] = dict,
     routes: Mapping[str, Handler] | None = None,
     tracing: CallTracing | None = None,
     methods: Iterable[Method] = (),
@@ -51,6 +41,8 @@ def member_listeners(
     """Return the client listeners of a member.
 
     Args:
+        families: returns the metrics of the rest of the server, for `/metrics`.
+        raft_status: returns the `raft.status` value for `/debug/vars`.
         routes: additional HTTP endpoints for the client port.
         methods: additional gRPC methods.
     """
@@ -63,13 +55,12 @@ def member_listeners(
     )
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
-    sources = sources or StatusSources()
     health = HealthEndpoints(member)
     calls = partial(router.metrics.families, extensive=config.metrics == EXTENSIVE)
-    metrics = MetricsEndpoint((sources.families, lambda: listeners.port.families(), calls, health.families))
+    metrics = MetricsEndpoint((families, lambda: listeners.port.families(), calls, health.families))
     # Only these routes are also served at --listen-metrics-urls.
     probes = dict([("/metrics", metrics.handle), *health.routes()])
-    rest = dict([version_route(member), vars_route(sources.raft_status)])
+    rest = dict([version_route(member), vars_route(raft_status)])
     if config.enable_pprof or config.log_level == DEBUG:
         rest |= dict([*pprof_routes(), log_level_route(log)])
     site = HttpRouter(probes | rest | dict(routes or {}), gateway, HttpAccess(config, member))

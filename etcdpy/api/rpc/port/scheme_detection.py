@@ -28,7 +28,7 @@ class UndecidedConnection(asyncio.Protocol):
         self._plain = plain
         self._secure = secure
         self._transport: Any = None
-        self._opened_at = port.loop.time()
+        self.idle_since = port.loop.time()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which bounds the number of connections."""
@@ -50,14 +50,9 @@ class UndecidedConnection(asyncio.Protocol):
         """Deregister from the port."""
         self._port.remove(self)
 
-    @property
-    def idle_since(self) -> float:
-        """The event loop time at which the connection was accepted."""
-        return self._opened_at
-
     def tick(self, now: float) -> None:
         """Close the connection if it has sent nothing within the preface timeout."""
-        if now >= self._opened_at + self._port.http2_limits.preface_seconds:
+        if now >= self.idle_since + self._port.http2_limits.preface_seconds:
             self.abort()
 
     def shutdown(self) -> None:

@@ -29,18 +29,18 @@ class ClientRejected(Exception):
 
 
 class ServerTls:
-    """The TLS configuration of a listener. The constructor raises `BadTls` for unusable files."""
+    """The TLS configuration of a listener. The constructor raises `BadTls` for unusable files.
+
+    Attributes:
+        context: the SSL context, which verifies client certificates during the handshake.
+    """
 
     def __init__(self, config: Config, log: Logger, protocols: ServedProtocols = ServedProtocols.ALL) -> None:
         setup = client_port_setup(config, ALPN_PROTOCOLS[protocols])
         try:
-            self._context = ReloadingContext(setup, LoggingObserver(log, "TLS files"))
+            self.context = ReloadingContext(setup, LoggingObserver(log, "TLS files"))
         except OSError as error:
             raise BadTls(f"cannot open a TLS port: {error}") from error
-
-    def context(self) -> ssl.SSLContext:
-        """Return the SSL context, which verifies client certificates during the handshake."""
-        return self._context
 
     def client_name(self, connection: ssl.SSLObject) -> str | None:
         """Return the common name in the client's certificate, or None if no certificate is required.
@@ -48,7 +48,7 @@ class ServerTls:
         Raises:
             ClientRejected: the name is malformed.
         """
-        if not self._context.setup.verifies:
+        if not self.context.setup.verifies:
             return None
         certificate = connection.getpeercert(binary_form=True)
         assert certificate is not None, "the handshake requires a certificate"

@@ -21,7 +21,7 @@ from etcdpy.api.rpc.port.tls import ClientRejected
 from etcdpy.server.caller_queue import CallerQueue
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
     from etcdpy.api.rpc.port.connection import ServedProtocols
     from etcdpy.api.rpc.port.port import Port
@@ -176,7 +176,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             return
         self._opened_at += self._listener.port.loop.time() - self._queued_at
         if not hasattr(self, "_tls"):
-            context = self._listener.tls.context()
+            context = self._listener.tls.context
             self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._continue()
 
@@ -335,10 +335,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             written = self._tls.write(data)
             assert written == len(data), (written, len(data))
             self._send()
-
-    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview[Any]]) -> None:
-        """Encrypt and send several pieces of data."""
-        self.write(b"".join(list_of_data))
 
     def close(self) -> None:
         """Send pending data and a close_notify alert, then close without waiting for the client's alert."""

@@ -6,18 +6,15 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.permissions import check_admin
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.overload_pb2 import SlowedClientsResponse
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
 
 
-class Overload:
+class Overload(Service):
     """Lists throttled clients by user and address, which are too sensitive for the public metrics."""
-
-    def __init__(self, member: MemberView) -> None:
-        self._member = member
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""

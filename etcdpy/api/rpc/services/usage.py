@@ -8,19 +8,16 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
+from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
 from etcdpy.state.usage.sums import check_request
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
 
 
-class Usage:
+class Usage(Service):
     """Scans this member's store. A scan works without a quorum and while alarms are active."""
-
-    def __init__(self, member: MemberView) -> None:
-        self._member = member
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""

@@ -8,6 +8,7 @@ deleted, the watchers of all keys in it are notified.
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ def _do_nothing() -> None:
     """Default callback."""
 
 
+@dataclass(slots=True, eq=False)
 class V2Watcher:
     """A watch of one client. `on_event` is called when an event is queued or the watch has ended.
 
@@ -31,25 +33,15 @@ class V2Watcher:
         is_removed: whether the watch has ended. `events` may still contain unread events.
     """
 
-    def __init__(
-        self,
-        watchers: Watchers,
-        key: str,
-        *,
-        recursive: bool,
-        stream: bool,
-        since_index: int,
-        start_index: int,
-    ) -> None:
-        self._watchers = watchers
-        self.key = key
-        self.recursive = recursive
-        self.stream = stream
-        self.since_index = since_index
-        self.start_index = start_index
-        self.is_removed = False
-        self.events: deque[V2Event] = deque()
-        self.on_event: Callable[[], None] = _do_nothing
+    watchers: Watchers
+    key: str
+    recursive: bool
+    stream: bool
+    since_index: int
+    start_index: int
+    is_removed: bool = False
+    events: deque[V2Event] = field(default_factory=deque)
+    on_event: Callable[[], None] = _do_nothing
 
     def add_event(self, event: V2Event) -> None:
         """Queue an event. If the queue is full, end the watch."""
@@ -63,7 +55,7 @@ class V2Watcher:
 
     def remove(self) -> None:
         """End the watch."""
-        self._watchers.remove(self)
+        self.watchers.remove(self)
         self.is_removed = True
 
 
