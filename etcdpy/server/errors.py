@@ -49,10 +49,6 @@ class InvalidClientApiVersion(InvalidRequest):
     """The `client-api-version` metadata is not valid UTF-8."""
 
 
-class WatchCanceled(ServerError):
-    """The Watch RPC was canceled."""
-
-
 class RequestTooLarge(ServerError):
     """The raft request would be larger than `--max-request-bytes`."""
 
@@ -103,10 +99,6 @@ class Stopped(ServerError):
     """The member is stopping."""
 
 
-class RaftStopped(ServerError):
-    """Raft has stopped."""
-
-
 class ProposalDropped(ServerError):
     """Raft dropped a proposal because leadership is being transferred or the uncommitted log is full."""
 
@@ -123,16 +115,8 @@ class TimeoutDueToConnectionLost(Timeout):
     """A request timed out while the connection to the leader or to a quorum was down."""
 
 
-class TimeoutWaitAppliedIndex(Timeout):
-    """The applied index did not reach the commit index in time."""
-
-
 class TimeoutLeaderTransfer(Timeout):
     """A leadership transfer did not finish before the caller's deadline."""
-
-
-class Canceled(ServerError):
-    """The caller of an internal operation cancelled it."""
 
 
 class CallerCanceled(ServerError):
@@ -171,10 +155,6 @@ class LearnerNotReady(ServerError):
     """A learner cannot be promoted, because it is behind the leader."""
 
 
-class ClusterIdMismatch(ServerError):
-    """The response is from a member of another cluster."""
-
-
 class WrongDowngradeVersionFormat(ServerError):
     """The downgrade target is not a version."""
 
@@ -189,10 +169,6 @@ class ClusterVersionUnavailable(ServerError):
 
 class DowngradeInProcess(ServerError):
     """A downgrade is already enabled."""
-
-
-class NoInflightDowngrade(ServerError):
-    """No downgrade is enabled."""
 
 
 class PermanentlyRemoved(Exception):

@@ -106,7 +106,6 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     lease.LeaseExists: (_FAILED, "etcdserver: lease already exists"),
     lease.LeaseTTLTooLarge: (Code.OUT_OF_RANGE, "etcdserver: too large lease TTL"),
     lease.NotPrimary: (_UNKNOWN, "not a primary lessor"),
-    errors.WatchCanceled: (Code.CANCELED, "etcdserver: watch canceled"),
     # Membership.
     membership.MemberExists: (_FAILED, "etcdserver: member ID already exist"),
     membership.PeerUrlExists: (_FAILED, "etcdserver: Peer URLs already exists"),
@@ -124,7 +123,6 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
         "etcdserver: can only promote a learner member which is in sync with leader",
     ),
     membership.TooManyLearners: (_FAILED, "etcdserver: too many learner members in cluster"),
-    errors.ClusterIdMismatch: (_FAILED, "etcdserver: cluster ID mismatch"),
     errors.Unhealthy: (_UNAVAILABLE, "etcdserver: unhealthy cluster"),
     errors.NotSupportedForLearner: (_FAILED, "etcdserver: rpc not supported for learner"),
     errors.BadLeaderTransferee: (_FAILED, "etcdserver: bad leader transferee"),
@@ -169,20 +167,14 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
         _UNAVAILABLE,
         "etcdserver: request timed out, possibly due to connection lost",
     ),
-    errors.TimeoutWaitAppliedIndex: (
-        _UNAVAILABLE,
-        "etcdserver: request timed out, waiting for the applied index took too long",
-    ),
     errors.TimeoutLeaderTransfer: (
         _UNKNOWN,
         "etcdserver: request timed out, leader transfer took too long",
     ),
     errors.Corrupt: (Code.DATA_LOSS, "etcdserver: corrupt cluster"),
-    errors.Canceled: (Code.CANCELED, "etcdserver: request canceled"),
     errors.CallerCanceled: (Code.CANCELED, "context canceled"),
     errors.CallerDeadline: (Code.DEADLINE_EXCEEDED, "context deadline exceeded"),
     errors.ProposalDropped: (_UNKNOWN, "raft proposal dropped"),
-    errors.RaftStopped: (_UNKNOWN, "raft: stopped"),
     # Downgrade.
     errors.WrongDowngradeVersionFormat: (_INVALID, "etcdserver: wrong downgrade target version format"),
     errors.InvalidDowngradeTargetVersion: (_INVALID, "etcdserver: invalid downgrade target version"),
@@ -191,7 +183,6 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
         "etcdserver: cluster version not found during downgrade",
     ),
     errors.DowngradeInProcess: (_FAILED, "etcdserver: cluster has a downgrade job in progress"),
-    errors.NoInflightDowngrade: (_FAILED, "etcdserver: no inflight downgrade job"),
     errors.UnknownMethod: (_UNKNOWN, "etcdserver: unknown method"),
 }
 
