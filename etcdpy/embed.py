@@ -17,6 +17,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +28,7 @@ if not is_unix():
 if not __debug__:
     raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.initial_cluster import find_cluster
 from etcdpy.api.peer.local_member import LocalMemberAdapter
 from etcdpy.api.peer.port import PeerPort, local_address_of
@@ -269,9 +271,7 @@ class Server:
         backend = self.member.state.backend
         if not threshold_megabytes or not is_worthwhile(backend, self.log, threshold_megabytes):
             return
-        ended: asyncio.Future[Exception | None] = self._loop.create_future()
-        defragment(backend, self.log, time.monotonic, ended.set_result)
-        await ended
+        await result_of(partial(defragment, backend, self.log, time.monotonic))
         if backend.failure is not None:  # other errors leave the database unchanged
             raise backend.failure
 
@@ -326,12 +326,9 @@ class Server:
         yield from process_families()
 
     async def _check_data(self) -> None:
-        checked: asyncio.Future[Exception | None] = self._loop.create_future()
         self.log.info("starting initial corruption check")
-        check_before_start(
-            self.member, self.peers.calls, self._runtime.background.hashing, checked.set_result
-        )
-        error = await checked
+        hashing = self._runtime.background.hashing
+        error = await result_of(partial(check_before_start, self.member, self.peers.calls, hashing))
         if error is not None:
             raise error
         self.log.info("initial corruption checking passed; no corruption")
@@ -362,9 +359,7 @@ class Server:
         if target is None:
             return
         self.log.info("leadership transfer starting", **{"transferee-member-id": f"{target:x}"})
-        handed_over: asyncio.Future[Exception | None] = self._loop.create_future()
-        member.transfer_leadership(target, handed_over.set_result)
-        error = await handed_over
+        error = await result_of(partial(member.transfer_leadership, target))
         if error is not None:
             self.log.warn("leadership transfer failed", error=error)
 

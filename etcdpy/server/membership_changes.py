@@ -31,7 +31,7 @@ from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, Me
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from etcdpy.server.member import Member
     from etcdpy.server.peers import Connections
@@ -59,6 +59,20 @@ _REASONS: dict[type[Exception], str] = {
     CallerCanceled: "context canceled",
     ProposalDropped: "raft proposal dropped",
 }
+
+
+def member_messages(members: Iterable[MemberRecord]) -> list[pb.Member]:
+    """Convert members to the messages of the Cluster service."""
+    return [
+        pb.Member(
+            ID=member.id,
+            name=member.name,
+            peerURLs=member.peer_urls,
+            clientURLs=member.client_urls,
+            isLearner=member.is_learner,
+        )
+        for member in members
+    ]
 
 
 class Reconfiguration:
@@ -110,16 +124,7 @@ class Reconfiguration:
 
     def member_list(self) -> list[pb.Member]:
         """Return all members, sorted by id."""
-        return [
-            pb.Member(
-                ID=member.id,
-                name=member.name,
-                peerURLs=member.peer_urls,
-                clientURLs=member.client_urls,
-                isLearner=member.is_learner,
-            )
-            for member in self._member.state.membership.members
-        ]
+        return member_messages(self._member.state.membership.members)
 
     # Each of these returns the change and its response, or raises the error for the client. Most checks need
     # --strict-reconfig-check.

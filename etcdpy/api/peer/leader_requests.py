@@ -13,6 +13,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.server import renewal_batches
 from etcdpy.server.errors import LearnerNotReady
+from etcdpy.server.membership_changes import member_messages
 from etcdpy.server.peers import PeerHash
 from etcdpy.server.proposals import Result
 from etcdpy.state.cluster.member import decode_members
@@ -28,7 +29,7 @@ TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
 
 
 class LeaderRequests(ForwardedCalls):
-    """Implements `server.member_api.Forwarding`, by adding the requests that are never batched."""
+    """Adds the requests to the leader that are never batched."""
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Forward a LeaseTimeToLive request."""
@@ -56,17 +57,7 @@ class LeaderRequests(ForwardedCalls):
 
         def parse(status: int, body: bytes) -> Result | None:
             if status == 200:
-                members = [
-                    pb.Member(
-                        ID=member.id,
-                        name=member.name,
-                        peerURLs=member.peer_urls,
-                        clientURLs=member.client_urls,
-                        isLearner=member.is_learner,
-                    )
-                    for member in decode_members(body)
-                ]
-                return Result(pb.MemberPromoteResponse(members=members))
+                return Result(pb.MemberPromoteResponse(members=member_messages(decode_members(body))))
             if status == 404:
                 return Result(error=MemberNotFound())
             if status == 412:

@@ -12,6 +12,7 @@ import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import (
     CLUSTER_ID,
@@ -279,14 +280,8 @@ async def _response_of(
     call: Callable[[Callable[[int, bytes], None]], None], content_type: str = "application/protobuf"
 ) -> Response:
     """Invoke `call` with a (status, body) callback, and return the result as a response."""
-    completed: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-
-    def done(status: int, body: bytes) -> None:
-        if not completed.done():
-            completed.set_result((status, body))
-
-    call(done)
-    status, body = await completed
+    answer: tuple[int, bytes] = await result_of(lambda done: call(lambda status, body: done((status, body))))
+    status, body = answer
     if status != 200:
         raise Refused(status, body.decode())
     return Response(200, body, content_type)

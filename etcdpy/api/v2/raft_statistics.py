@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store import format_time
-from etcdpy.raft.messages import MessageType, Role
+from etcdpy.raft.messages import MessageType
+from etcdpy.server.report.raft_status import GO_STATES
 from etcdpy.state.cluster.ids import format_id
 
 if TYPE_CHECKING:
@@ -23,11 +24,6 @@ if TYPE_CHECKING:
 
 RATE_MESSAGES_MAX = 200
 RATE_SILENCE_S = 1.0
-STATES = {
-    Role.LEADER: "StateLeader",
-    Role.CANDIDATE: "StateCandidate",
-    Role.PRE_CANDIDATE: "StatePreCandidate",
-}
 
 
 class Rate:
@@ -134,7 +130,7 @@ class Statistics:
         return {
             "name": member.config.name,
             "id": format_id(member.member_id),
-            "state": STATES.get(member.role, "StateFollower"),
+            "state": GO_STATES[member.role],
             "startTime": format_time(self._started_ns),
             "leaderInfo": leader,
             **self._received.fields("recv", now),

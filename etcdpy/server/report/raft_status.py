@@ -9,7 +9,7 @@ from etcdpy.raft.messages import Role
 if TYPE_CHECKING:
     from etcdpy.raft.raw_node import RawNode
 
-_ROLES = {
+GO_STATES = {
     Role.FOLLOWER: "StateFollower",
     Role.PRE_CANDIDATE: "StatePreCandidate",
     Role.CANDIDATE: "StateCandidate",
@@ -34,7 +34,7 @@ def raft_status(node: RawNode) -> dict[str, object]:
         "vote": f"{status.vote:x}",
         "commit": status.commit,
         "lead": f"{status.leader:x}",
-        "raftState": _ROLES[status.role],
+        "raftState": GO_STATES[status.role],
         "applied": status.applied,
         "progress": progress,
         "leadtransferee": f"{status.transferee:x}",

@@ -6,11 +6,11 @@ path. A member is live if it can read its own data, and ready if it can serve cl
 
 from __future__ import annotations
 
-import asyncio
 import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.foundation.metrics import Family, labels
 from etcdpy.net.http1.messages import Response
@@ -168,14 +168,7 @@ class HealthEndpoints:
         member, arrived = self._member, self._member.clock()
         if member.refusal:
             return member.refusal
-        confirmed: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
-
-        def done(error: Exception | None) -> None:
-            if not confirmed.done():
-                confirmed.set_result(error)
-
-        member.confirm_read(done)
-        error = await confirmed
+        error: Exception | None = await result_of(member.confirm_read)
         if error is not None:
             member.metrics.requests.observe("range", member.clock() - arrived, success=False)
             return to_rpc_error(error).message if isinstance(error, ServerError) else str(error)

@@ -10,10 +10,11 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
 from etcdpy.api.v2.http import key_requests
-from etcdpy.api.v2.http.members import V2Members, result_of
+from etcdpy.api.v2.http.members import V2Members
 from etcdpy.api.v2.http.statistics import V2Stats
 from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Event
 from etcdpy.api.v2.store.errors import MESSAGES, V2Code

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
 from etcdpy.proto import rpc_pb2 as pb
@@ -16,11 +16,9 @@ from etcdpy.state.cluster.membership import MemberExists, MemberNotFound, Member
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.net.http1.messages import Request
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.proposals import Result
 
 PREFIX = "/v2/members"
 MACHINES = "/v2/machines"
@@ -122,18 +120,6 @@ class V2Members:
         return await result_of(partial(self._member.change_members, request))
 
     _handlers = {"GET": _list, "POST": _add, "DELETE": _remove, "PUT": _update}  # noqa: RUF012  # never modified
-
-
-async def result_of(start: Callable[[Done], None]) -> Result:
-    """Start an operation of the member, and wait for the result that it passes to its callback."""
-    future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-
-    def done(result: Result) -> None:
-        if not future.done():
-            future.set_result(result)
-
-    start(done)
-    return await future
 
 
 def _check_result(result: Result) -> None:
