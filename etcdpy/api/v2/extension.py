@@ -10,16 +10,16 @@ from time import time_ns
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Store, apply_request, dump, import_dump
+from etcdpy.api.v2.store.rows import V2Rows
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.raft.messages import ConfChangeType
 from etcdpy.server.extension import Extension
 from etcdpy.server.proposals import Result
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import decode_context
-from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from etcdpy.api.v2.store import V2Event
     from etcdpy.raft.messages import ConfChange
@@ -48,7 +48,7 @@ class V2Extension(Extension):
         super().__init__(buckets, membership)
         watchers = replaced.store.watchers if isinstance(replaced, V2Extension) else None
         # The clock is only used to compute the remaining TTL in responses.
-        self.store: V2Store = V2Store(V2Bucket(buckets), time_ns, watchers)
+        self.store: V2Store = V2Store(V2Rows(buckets), time_ns, watchers)
         self._sync_at = 0.0
         membership.observer = self
 
@@ -71,7 +71,7 @@ class V2Extension(Extension):
 
     @staticmethod
     def import_snapshot(data: bytes, buckets: BucketWriter) -> None:
-        import_dump(data, V2Bucket(buckets))
+        import_dump(data, V2Rows(buckets))
 
     # `MembershipObserver` callbacks.
 
@@ -92,22 +92,6 @@ class V2Extension(Extension):
 
     def version_changed(self) -> None:
         self.store.record_membership_change(V2Action.SET, VERSION)
-
-
-class V2Bucket:
-    """The backend bucket that holds the v2 store."""
-
-    def __init__(self, buckets: BucketWriter) -> None:
-        self._buckets = buckets
-
-    def put(self, key: bytes, value: bytes) -> None:
-        self._buckets.put(Bucket.V2, key, value)
-
-    def delete(self, key: bytes) -> None:
-        self._buckets.delete(Bucket.V2, key)
-
-    def items(self) -> Iterator[tuple[bytes, bytes]]:
-        return self._buckets.items(Bucket.V2)
 
 
 def store_of(state: State) -> V2Store:

@@ -7,17 +7,19 @@ children, and the path length is not limited by the maximum database key size.
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store.events import MalformedEvent, parse_event
 from etcdpy.api.v2.store.node import Node
 from etcdpy.server.extension import CorruptExtension
 from etcdpy.state.cluster.member import go_json
+from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.api.v2.store.events import V2Event
+    from etcdpy.state.cluster.membership import BucketWriter
 
 META_KEY = b"meta"
 _NODE, _EVENT = b"n", b"e"
@@ -27,17 +29,21 @@ class CorruptRows(CorruptExtension):
     """The rows of the bucket are malformed or inconsistent."""
 
 
-class V2Rows(Protocol):
-    """The interface of a bucket."""
+class V2Rows:
+    """The backend bucket that holds the v2 store."""
+
+    def __init__(self, buckets: BucketWriter) -> None:
+        self._buckets = buckets
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Write a row."""
+        self._buckets.put(Bucket.V2, key, value)
 
     def delete(self, key: bytes) -> None:
-        """Remove a row."""
+        self._buckets.delete(Bucket.V2, key)
 
     def items(self) -> Iterator[tuple[bytes, bytes]]:
         """Return all rows in the order of their keys."""
+        return self._buckets.items(Bucket.V2)
 
 
 class RowWriter:
