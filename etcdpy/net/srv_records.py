@@ -48,7 +48,6 @@ class DnsResolver:
         self._server = server
 
     async def services(self, name: str) -> list[SrvRecord]:
-        """Return the SRV records of a name."""
         import dns.exception
         import dns.resolver
         from dns.rdtypes.IN.SRV import SRV

@@ -32,7 +32,6 @@ class RequestTimes:
         self._started_at: defaultdict[str, list[float]] = defaultdict(list)
 
     def observe(self, kind: str, seconds: float, *, success: bool = True) -> None:
-        """Count one request."""
         self.histograms[kind, success].observe(seconds)
 
     def answered(self, kind: str, started_at: float) -> None:
@@ -57,7 +56,6 @@ class ReadTimes:
         self.failed_s = Histogram(_APPLY_BOUNDS)
 
     def observe(self, seconds: float, *, success: bool = True) -> None:
-        """Count one range."""
         (self.succeeded_s if success else self.failed_s).observe(seconds)
 
 

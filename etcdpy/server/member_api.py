@@ -95,7 +95,6 @@ class MemberApi:
 
     @property
     def leader_id(self) -> int:
-        """Member id of the leader; 0 if none is known."""
         return self._member.node.leader
 
     @property
@@ -108,13 +107,11 @@ class MemberApi:
 
     @property
     def refusal(self) -> str:
-        """The reason why the other members reject this one, or "" if they do not."""
         history = self._member.history
         return REFUSED if history.foreign and history.is_refused(self._member.node.conf_state.voters) else ""
 
     @property
     def is_capable(self) -> bool:
-        """Whether this release supports the cluster version."""
         version = self.state.membership.cluster_version
         if version is not self._checked_version:
             self._checked_version = version
@@ -147,7 +144,6 @@ class MemberApi:
             raise NoSpace
 
     def has_space(self, request: SizedRequest) -> bool:
-        """Return whether the request fits within the quota. If not, propose the NOSPACE alarm."""
         state = self.state
         if state.quota.fits_any_request or state.quota.fits(request):
             return True
@@ -156,24 +152,20 @@ class MemberApi:
         return False
 
     def check_room_to_delete(self, request: DeletingRequest) -> None:
-        """Raise NoRoomToDelete if there is not enough disk space for the request's tombstones."""
         self._space.volumes.check_delete(request)
 
     # Cluster.
 
     def member_list(self) -> list[pb.Member]:
-        """Return all members, sorted by id."""
         return self._reconfiguration.member_list()
 
     def change_members(self, request: MemberChange, done: Done, token: str = "") -> None:
-        """Add, remove, update or promote a member."""
         if isinstance(request, pb.MemberPromoteRequest) and not self._member.is_leader:
             self._forwarding.promote(request.ID, token, done)
         else:
             self._reconfiguration.change(request, done)
 
     def move_leader(self, target_id: int, done: Done) -> None:
-        """Transfer leadership to another voter."""
         member = self._member
         if not member.is_leader:
             done(Result(error=NotLeader()))
@@ -183,7 +175,6 @@ class MemberApi:
             member.transfer_leadership(target_id, lambda error: done(Result(pb.MoveLeaderResponse(), error)))
 
     def downgrade(self, request: pb.DowngradeRequest, done: Done) -> None:
-        """Validate, enable or cancel a downgrade."""
         handle_downgrade(self._member, request, done)
 
     # Leases.
@@ -207,7 +198,6 @@ class MemberApi:
             return None
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
-        """Renew a lease on the leader, which manages lease expiry."""
         if self._member.is_leader:
             self.renew_lease_here(lease_id, done, lambda: self._forwarding.renew_lease(lease_id, done))
         else:
@@ -293,7 +283,6 @@ class MemberApi:
         member.propose_as_leader("lease_checkpoint", reset, cleared)
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
-        """Look up the remaining TTL of a lease on the leader."""
         if self._member.is_leader:
             # Confirm first, because a newer leader may have granted or revoked the lease.
             self._member.confirm_read(on_success(partial(self._look_up_lease, request, done), done))
@@ -327,11 +316,9 @@ class MemberApi:
     # Maintenance of this member.
 
     def status(self) -> bytes:
-        """Return the serialized StatusResponse without its header."""
         return self._status.encoded()
 
     def defragment(self, done: Done) -> None:
-        """Return the backend's unused space to the file system."""
         member = self._member
         response = pb.DefragmentResponse()
         defragment(

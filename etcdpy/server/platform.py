@@ -176,7 +176,6 @@ class ThreadWorker:
         self._pool = pool
 
     def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        """Run `job` in a thread, then `done` on the event loop with its result or its error."""
 
         def finished(future: asyncio.Future[T]) -> None:
             error = future.exception()

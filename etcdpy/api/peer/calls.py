@@ -64,7 +64,6 @@ class PeerCalls(LeaderRequests):
         timeout_s: float,
         done: Callable[[T | None], None],
     ) -> Callable[[], object]:
-        """Send a request, and call `done` with the parsed response or None. Return a cancel function."""
 
         async def send() -> None:
             if member_id == self._local_member.member_id:  # we became leader after the request was queued
@@ -98,7 +97,6 @@ class PeerCalls(LeaderRequests):
             return None
 
     def spare_connections(self, member_id: int) -> int:
-        """Return the number of idle connections to a member, minus those that are being opened."""
         leader = self._member.state.membership.get(member_id)
         return 0 if leader is None else sum(map(self._client.spare_connections, leader.peer_urls))
 

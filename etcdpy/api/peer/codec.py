@@ -57,7 +57,6 @@ class MessageEncoder:
         self.heartbeat = _with_length(_LINK_HEARTBEAT)
 
     def encode(self, message: Message) -> bytes:
-        """Return the frame of a message."""
         return _with_length(raft_codec.encode_message(message))
 
 

@@ -142,7 +142,6 @@ class Registry:
         await self._call_until_available("/etcdserverpb.KV/Put", request, pb.PutResponse)
 
     async def close(self) -> None:
-        """Close the connections."""
         for channel, tunnel in self._routes:
             await channel.close()
             if tunnel is not None:

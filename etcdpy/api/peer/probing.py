@@ -52,7 +52,6 @@ class Prober:
         self._error = ""
 
     async def probe_forever(self) -> None:
-        """Probe at regular intervals."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL_S)
             await self.probe()

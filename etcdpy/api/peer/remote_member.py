@@ -108,7 +108,6 @@ class StreamWriter:
         self.close()
 
     def close(self) -> None:
-        """End the stream."""
         if not self.closed.done():
             self.closed.set_result(None)
 
@@ -418,7 +417,6 @@ class RemoteMember:
             self._url_index += 1
 
     def set_urls(self, urls: list[str]) -> None:
-        """Replace the member's peer URLs."""
         self.urls = urls
         self._url_index = 0
 

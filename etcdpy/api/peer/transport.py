@@ -113,17 +113,14 @@ class PeerTransport:
         return self._remotes.get(member_id)
 
     def active_since(self, member_id: int) -> float | None:
-        """Return the loop time at which the member was connected, or None if it is not connected."""
         remote = self._remotes.get(member_id)
         return None if remote is None else remote.active_since
 
     def is_lost(self, member_id: int) -> bool:
-        """Return whether the member was connected before and no message can be sent to it now."""
         remote = self._remotes.get(member_id)
         return remote is not None and remote.is_lost
 
     def is_gone(self, member_id: int) -> bool:
-        """Return whether the member's port refuses connections, and no connection with it is open."""
         remote = self._remotes.get(member_id)
         return remote is not None and remote.is_gone
 

@@ -34,7 +34,6 @@ class Rate:
         self._recent: deque[tuple[float, int]] = deque(maxlen=RATE_MESSAGES_MAX)
 
     def add(self, now: float, size_bytes: int) -> None:
-        """Count a message."""
         self.count += 1
         self._recent.append((now, size_bytes))
 

@@ -243,7 +243,6 @@ class HttpClient:
             connection.abort()
 
     async def close(self) -> None:
-        """Close all connections."""
         for connection in list(self._open):
             connection.abort()
         await asyncio.sleep(0)  # the event loop calls `connection_lost` in its next iteration

@@ -115,7 +115,6 @@ class Http1Request(Request):
         return self.method != "HEAD" and self.status not in _WITHOUT_BODY
 
     def send(self, *pieces: bytes) -> None:
-        """Send pieces of the body."""
         if not self._has_body:
             return
         if self.is_http10:
@@ -135,7 +134,6 @@ class Http1Request(Request):
         await self.drain()
 
     def end(self) -> None:
-        """End a response that was sent in pieces."""
         if self._has_body and not self.is_http10:
             self._connection.write(b"0\r\n\r\n")
 
@@ -144,7 +142,6 @@ class Http1Request(Request):
         self._connection.abort()
 
     async def drain(self) -> None:
-        """Wait until most of the response has been sent."""
         await self._connection.drain()
 
 

@@ -90,7 +90,6 @@ class Body:
     # Methods called by the connection.
 
     def feed(self, data: bytes) -> None:
-        """Add received bytes."""
         self._pieces.append(data)
         self.buffered_bytes += len(data)
         self._wake()

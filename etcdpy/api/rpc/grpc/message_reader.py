@@ -38,7 +38,6 @@ class MessageReader:
         self._has_tested_memory = False
 
     def feed(self, data: bytes) -> None:
-        """Add the next bytes of the body."""
         self._buffer += data
 
     @property

@@ -125,7 +125,6 @@ class Router:
 
     @property
     def paths(self) -> list[str]:
-        """The paths of all methods."""
         return list(self._methods)
 
     def method(self, path: str) -> Method | None:

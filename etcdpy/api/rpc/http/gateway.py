@@ -116,7 +116,6 @@ class Gateway:
 
     @property
     def paths(self) -> list[str]:
-        """All paths of the gateway."""
         return list(self._routes)
 
     def serves(self, path: str) -> bool:

@@ -60,5 +60,4 @@ class UndecidedConnection(asyncio.Protocol):
         self.abort()
 
     def abort(self) -> None:
-        """Close at once."""
         self._transport.abort()

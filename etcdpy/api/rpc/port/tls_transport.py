@@ -349,7 +349,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.close()
 
     def abort(self) -> None:
-        """Close at once."""
         if self._closed_at is None:
             self._closed_at = self._listener.port.loop.time()
         self._raw.abort()
@@ -359,7 +358,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return self._closed_at is not None or self._raw.is_closing()
 
     def pause_reading(self) -> None:
-        """Stop reading from the client."""
         self._is_reading = False
         self._raw.pause_reading()
 
@@ -370,11 +368,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._continue_later(self._listener.port.loop.call_soon)
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        """Set the protocol that receives the data."""
         self._protocol = protocol
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        """Return the protocol that receives the data."""
         protocol: asyncio.BaseProtocol = self._protocol
         return protocol
 

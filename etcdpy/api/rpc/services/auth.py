@@ -44,7 +44,6 @@ class Auth(Service):
     """Handles RPCs for users, roles and authentication."""
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/etcdserverpb.Auth/"
         proposed = [
             Method(service + name, Kind.UNARY, partial(self._propose, kind))

@@ -29,7 +29,6 @@ class Cluster(Service):
     """Handles cluster membership RPCs."""
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/etcdserverpb.Cluster/"
         return [
             Method(service + "MemberAdd", Kind.UNARY, partial(self._change, MemberAddRequest)),
@@ -40,7 +39,6 @@ class Cluster(Service):
         ]
 
     def member_list(self, call: Call, data: bytes) -> None:
-        """List the members."""
         check_user(self._member, call)
 
         def read() -> None:

@@ -54,7 +54,6 @@ class Election:
         self._client = client
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/v3electionpb.Election/"
         return [
             Method(service + "Campaign", Kind.UNARY, self.campaign),

@@ -24,7 +24,6 @@ class Health:
         self._watchers: set[Call] = set()
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/grpc.health.v1.Health/"
         return [
             Method(service + "Check", Kind.UNARY, self.check),

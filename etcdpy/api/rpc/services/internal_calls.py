@@ -106,12 +106,10 @@ class InternalCall(Call):
 
     @property
     def closed(self) -> bool:
-        """Whether the call has ended."""
         return self._closed
 
     @property
     def certificate_name(self) -> str | None:
-        """The common name in the client's certificate."""
         return self.caller.certificate_name
 
 

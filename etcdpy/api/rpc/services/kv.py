@@ -61,7 +61,6 @@ class KV(Service):
         super().__init__(member)  # mypyc leaks instances that inherit `__init__`
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/etcdserverpb.KV/"
         return [
             Method(service + "Range", Kind.UNARY, self.range, OnLearner.IF_SERIALIZABLE),

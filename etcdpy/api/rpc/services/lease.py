@@ -52,7 +52,6 @@ class Lease(Service):
         self._listings = Listings(member.work)
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/etcdserverpb.Lease/"
         return [
             Method(service + "LeaseGrant", Kind.UNARY, self.grant, writes=True),

@@ -37,7 +37,6 @@ class Lock:
         self._client = client
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/v3lockpb.Lock/"
         return [
             Method(service + "Lock", Kind.UNARY, self.lock),

@@ -49,7 +49,6 @@ class Maintenance(Service):
         self._health = health
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         service = "/etcdserverpb.Maintenance/"
         return [
             Method(service + "Alarm", Kind.UNARY, self.alarm),

@@ -17,7 +17,6 @@ class Overload(Service):
     """Lists throttled clients by user and address, which are too sensitive for the public metrics."""
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         return [Method("/etcdpy.Overload/SlowedClients", Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS)]
 
     def slowed_clients(self, call: Call, data: bytes) -> None:

@@ -32,13 +32,11 @@ class StoreAt:
         self.compact_revision = store.compact_revision
 
     def current(self, key: bytes) -> KeyMeta | None:
-        """Return a key's metadata without its value, or None if the key does not exist."""
         with closing(self.open_range(RangeRequest(key=key, keys_only=True))) as reader:
             metas = reader.read_metas()
         return metas[0][1] if metas else None
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the serialized key-value of a key, None if it does not exist."""
         kvs = self.open_range(RangeRequest(key=key)).read_all()
         return kvs[0] if kvs else None
 

@@ -20,7 +20,6 @@ class Usage(Service):
     """Scans this member's store. A scan works without a quorum and while alarms are active."""
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         return [Method("/etcdpy.Usage/Scan", Kind.SERVER_STREAM, self.scan, OnLearner.ALWAYS)]
 
     def scan(self, call: Call, data: bytes) -> None:

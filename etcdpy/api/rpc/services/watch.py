@@ -63,7 +63,6 @@ class Watch(Service):
         super().__init__(member)  # mypyc leaks instances that inherit `__init__`
 
     def methods(self) -> list[Method]:
-        """Return the methods of this service for the router."""
         return [Method("/etcdserverpb.Watch/Watch", Kind.BIDI_STREAM, self.watch)]
 
     def watch(self, call: Call, data: bytes) -> None:

@@ -38,7 +38,6 @@ class Node:
 
     @property
     def is_dir(self) -> bool:
-        """Whether the node is a directory."""
         return self.children is not None
 
     @property

@@ -63,7 +63,6 @@ class RowWriter:
         self._rows.put(_NODE + node.row.to_bytes(8, "big"), go_json(fields))
 
     def delete_node(self, node: Node) -> None:
-        """Delete the row of a node."""
         self._rows.delete(_NODE + node.row.to_bytes(8, "big"))
 
     def save_event(self, event: V2Event, dropped: V2Event | None) -> None:
@@ -74,7 +73,6 @@ class RowWriter:
         self.save_index(event.index)
 
     def save_index(self, index: int) -> None:
-        """Write the index of the store."""
         self._rows.put(META_KEY, go_json({"index": index, "nextRow": self._next_row}))
 
 
