@@ -1,4 +1,4 @@
-"""The programs that users run. They parse arguments, call the parts below, and print the results.
+"""The programs that users run. They parse arguments, call into other packages, and print the results.
 
     cli             `etcdpy`: reads the configuration and runs a member through `etcdpy.embed`
     container       the image's entry point, which prepares the environment for `cli`
@@ -8,8 +8,8 @@
     utl             `etcdpyutl`, which works on the files of a stopped member, snapshots and backups
     commandline     the parser, help pages, tables and progress lines that these programs share
 
-Flags, output formats and exit codes are those of etcd's programs, because scripts depend on them. Commands
-import their code only when they run, to keep startup fast. Nothing outside this package imports it.
+Flags, output formats and exit codes match those of etcd, because scripts depend on them. Commands
+import their code only when they run, to keep startup fast. No other package imports this one.
 
 Start with `cli.py` for the server, or with the command table in `ctl/commands.py`.
 """

@@ -92,7 +92,7 @@ def run_command(arguments: list[str], root_password: str) -> int:
     log_start(log, arguments, messages)
     for message, fields in config_rules.find_warnings(config):
         log.warn(message, **fields)
-    gc.disable()  # GC during imports adds 10 % to their time and frees nothing; `embed.run` re-enables it
+    gc.disable()  # GC slows imports by 10 % and frees nothing; `embed.run` re-enables it
     silence_grpc()
     from etcdpy import embed
 
@@ -114,7 +114,7 @@ def run_proxy(name: str, arguments: Sequence[str]) -> int:
 def silence_grpc() -> None:
     """Turn off grpcio's own log, unless the user has configured it. Call this before importing `grpc`.
 
-    Its threads write directly to standard error. If that blocks, a failed handshake is never retried.
+    grpcio's threads write directly to standard error. If a write blocks, a failed handshake is never retried.
     """
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 

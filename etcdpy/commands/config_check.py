@@ -48,14 +48,14 @@ TRACING_PACKAGES = ("opentelemetry", "opentelemetry.sdk", "opentelemetry.exporte
 
 @dataclass(slots=True)
 class Findings:
-    """The warnings and errors of the report. Only errors prevent a member from starting."""
+    """The warnings and errors that the check found. Only errors prevent a member from starting."""
 
     warnings: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
 
 
 def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
-    """Print the problems in the settings, or the error from loading them. Return whether they are valid."""
+    """Print any problems with the settings, including a load error. Return whether the settings are valid."""
     found = Findings([_line(one.message, one.fields) for one in messages if one.level == "warn"])
     if isinstance(settings, ConfigError):
         found.errors.append(_error_line(settings))
@@ -196,9 +196,9 @@ def _check_tls(config: Config, found: Findings) -> None:
         read_key_pair(config.discovery_cert, config.discovery_key, on_flaw)
     if errors:
         return
-    # Build the TLS contexts, because OpenSSL may reject a key or a cipher suite. Skip this if it would write
-    # a file: a generated certificate if none is configured, or a copy of the key on a system without
-    # in-memory files.
+    # Build the TLS contexts, because OpenSSL may reject a key or a cipher suite. Skip this step if it would
+    # write to disk. That happens when a certificate has to be generated, or when the system has no in-memory
+    # files to hold a copy of the key.
     if config.cert_file:
         if has_files_in_memory():
             ReloadingContext(client_port_setup(config, ()))
@@ -212,7 +212,7 @@ def _check_tls(config: Config, found: Findings) -> None:
 
 
 def _check_names(cert: str, advertised: Sequence[Url], found: Findings) -> None:
-    """Warn about advertised hosts that a certificate is not valid for."""
+    """Warn if the certificate does not cover all of the advertised hosts."""
     own = read_certificates(cert)[0].data
     hosts = {url.host for url in advertised if url.scheme == "https" and not is_wildcard(url.host)}
     if missing := sorted(host for host in hosts if not has_name(own, host)):
@@ -229,7 +229,7 @@ def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -
     for cert, usage in ((config.peer_cert_file, Usage.SERVER), (outgoing, Usage.CLIENT)):
         chain = read_certificates(cert)
         try:
-            if chain[0].not_before <= now <= chain[0].not_after:  # expiry has its own warning
+            if chain[0].not_before <= now <= chain[0].not_after:  # expiry is reported separately
                 find_path(chain, trusted, usage, now)
         except BadCertificate as error:
             remedy = f"issue it for serverAuth and clientAuth with a CA of {config.peer_trusted_ca_file}"

@@ -3,14 +3,14 @@
     ETCD_ROOT_PASSWORD, ETCD_ROOT_PASSWORD_FILE
         the root password; a new cluster starts with authentication enabled
     ALLOW_NONE_AUTHENTICATION
-        `no` refuses to start without a root password, because everyone would have full access
+        if `no`, refuse to start without a root password, because everyone would have full access
     BITNAMI_DEBUG
         `true` sets `ETCD_LOG_LEVEL=debug`
 
 All other settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the
-volume and clients are served on all addresses. A first argument `etcd` or `etcdpy`, which other images
-expect, is dropped; any other program name is run instead of the server. An empty variable counts as unset,
-with a warning if that disables a protection.
+volume and clients are served on all addresses. Other images expect `etcd` as the first argument, so a leading
+`etcd` or `etcdpy` is dropped. If the first argument names another program, that program runs instead. An
+empty variable counts as unset, and causes a warning if that weakens security.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PASSWORD, PASSWORD_FILE = "ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"
 ALLOW_NONE = "ALLOW_NONE_AUTHENTICATION"
 DEBUG = "BITNAMI_DEBUG"
 LOG_LEVEL = "ETCD_LOG_LEVEL"
-# These defaults are not ENV lines of the image, because setting both a variable and its flag is an error.
+# These defaults are not set with ENV in the image, because setting both a variable and its flag is an error.
 DEFAULTS = {
     "data-dir": "/var/lib/etcd",
     "listen-client-urls": "http://0.0.0.0:2379",
@@ -49,7 +49,7 @@ class BadVariable(Exception):
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the server, or another program of the image."""
+    """Run the server, or the program named by the first argument."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     if arguments and not arguments[0].startswith("-"):
         program = arguments.pop(0)

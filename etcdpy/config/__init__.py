@@ -11,17 +11,17 @@ then rejects invalid combinations. Code in the member reads settings as attribut
     validation      errors and warnings for combinations of settings
     feature_gates   `--feature-gates`
     removed_flags   flags that etcd has removed and etcdpy still accepts
-    unsupported     flags of etcd that etcdpy refuses
+    unsupported     etcd flags that etcdpy rejects
     hints, help     suggestions after a mistake; `--help` and `--version`
     logs/           the logger and its outputs
     process         the event loop, stop signals and systemd notification of a server process
 
 Invariants:
 
-- A setting is declared once, in `flags`. Its variable, config file key and help text follow from that.
-- Names, defaults, error texts and the order of checks are etcd's, so that its command lines keep working.
+- A setting is declared once, in `flags`. Its variable, config file key and help text are derived from that.
+- Names, defaults, error texts and the order of checks match etcd, so existing command lines keep working.
 - A config file disables flags and variables. A flag and its variable must not both be set.
-- Values of flags that are declared secret are masked in logs.
+- The values of secret flags are masked in logs.
 
 Start with `flags.py`, then `sources.py`.
 """

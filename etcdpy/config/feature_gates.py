@@ -1,8 +1,8 @@
 """Feature gates (`--feature-gates`), which enable or disable experimental features.
 
-In `--feature-gates=Gate=true,AllBeta=false`, a named gate overrides its stage, and a stage overrides the
-gate's default. The gates and stages are the same as etcd's. Each feature is implemented, or has no effect
-that users can see.
+In `--feature-gates=Gate=true,AllBeta=false`, the setting for a gate overrides the setting for its stage,
+which in turn overrides the gate's default. The gates and stages are the same as etcd's. Each feature either
+is implemented or has no user-visible effect.
 """
 
 from __future__ import annotations
@@ -72,13 +72,13 @@ def parse_gates(text: str) -> dict[str, bool]:
 
 
 def enabled_stages(text: str) -> dict[str, bool]:
-    """Return for each stage whether `--feature-gates` enables it as a whole."""
+    """Return a map from each stage to whether `--feature-gates` enables the whole stage."""
     values = parse_gates(text)
     return {name: values.get(name, False) for name in STAGES}
 
 
 def enabled_features(text: str) -> dict[str, bool]:
-    """Return for each gate whether its feature is enabled."""
+    """Return a map from each gate to whether its feature is enabled."""
     values = parse_gates(text)
     stages = {STAGES[name]: on for name, on in values.items() if name in STAGES}
     return {

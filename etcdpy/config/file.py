@@ -34,7 +34,7 @@ BLOCKS = {
     "discovery-config/auth": "clientv3.AuthConfig",
     "socket-options": "transport.SocketOpts",
 }
-# etcd decodes these settings into its `configJSON` struct, so error messages name that instead of `Config`.
+# etcd decodes these settings into its `configJSON` struct, so errors mention `configJSON`, not `Config`.
 CONVERTED = frozenset(
     {
         *("listen-peer-urls", "listen-client-urls", "listen-client-http-urls"),
@@ -73,7 +73,7 @@ class FileWarning:
 
 @dataclass(frozen=True, slots=True)
 class ConfigFile:
-    """The values of a config file by flag name, and its warnings."""
+    """A config file's values, keyed by flag name, and the warnings about the file."""
 
     values: dict[str, Any] = field(default_factory=dict)
     warnings: list[FileWarning] = field(default_factory=list)
@@ -120,7 +120,7 @@ def _read_block(block: Mapping[object, object], prefix: str, document: Document,
         key = prefix + str(written).lower()
         line = document.lines.get(key, 0)
         if key not in KEYS and key not in BLOCKS:
-            # If `: ` is missing, the key includes the value. Cut the value off, because it may be a secret.
+            # If `: ` is missing, the parsed key includes the value. Strip the value, which may be a secret.
             name = re.split("[:= \t]", key)[0]
             hint = key_hint(key, BLOCKS) if name == key else SYNTAX_HINT
             found.warnings.append(FileWarning(line, f"ignored unknown key {name} in the config file", hint))

@@ -66,7 +66,7 @@ def build_info() -> dict[str, str]:
 
 
 def version_text() -> str:
-    """Return the output of `--version`. It has the form of etcd's output, because scripts parse it."""
+    """Return the output of `--version`. The format matches etcd's, because scripts parse it."""
     info = build_info()
     return "\n".join(
         [

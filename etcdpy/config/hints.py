@@ -88,7 +88,7 @@ def value_hint(value_type: ValueType[Any], value: object) -> str:
 
 
 def text_hint(value_type: ValueType[Any]) -> str:
-    """Return a hint for an invalid flag or variable value; empty if the error message is enough."""
+    """Return a hint for an invalid flag or variable value, or "" if the error message needs no hint."""
     if value_type is DURATION:
         return "write a number with a unit, such as 500ms, 5s or 1h"
     if value_type is BOOL:

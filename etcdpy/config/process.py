@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
-# OPEN_MAX on macOS, which reports an infinite hard limit but may reject a soft limit above this value.
+# OPEN_MAX on macOS. macOS reports an infinite hard limit but may reject a soft limit above this value.
 MACOS_DESCRIPTORS_MAX = 10_240
 # How long an exiting process waits for its threads. A thread may hang in a DNS lookup, for example.
 THREADS_WAIT_S = 3.0
@@ -31,8 +31,8 @@ THREADS_WAIT_S = 3.0
 def run(program: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on a new event loop (uvloop, if it is installed).
 
-    If a thread still hangs after the coroutine finishes, force the process to exit: with the signal or the
-    exit status that the coroutine returned, or otherwise with status 1.
+    If a thread is still hanging after the coroutine finishes, force the process to exit. Use the signal or
+    exit status that the coroutine returned, or status 1 if it returned neither.
     """
     queue_standard_error()
     try:
@@ -80,7 +80,7 @@ def stop_signal() -> asyncio.Future[signal.Signals]:
 
 
 def end_by(which: signal.Signals) -> int:
-    """Re-raise a signal after a graceful shutdown, so that the parent process sees why this one exited.
+    """Re-raise a signal after a graceful shutdown, so that the parent sees why this process exited.
 
     PID 1 in a container is not killed by the signal. In that case, return the exit code to use.
     """

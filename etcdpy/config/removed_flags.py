@@ -2,8 +2,8 @@
 
 etcd 3.7 rejects removed flags. etcdpy accepts them as etcd 3.6 does, so that a member can be upgraded before
 its flags are changed. A removed flag sets its replacement (a flag or a feature gate) and causes a warning. If
-both are given, the removed flag wins, except that for feature gates and `warning-unary-request-duration` this
-is an error. Flags that etcd already ignored are ignored without a warning.
+both are given, the removed flag wins. For feature gates and `warning-unary-request-duration`, giving both is
+an error. Flags that etcd already ignored are ignored without a warning.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class ConflictingFlags(ConfigError):
 
 
 def new_name(old: str) -> str | None:
-    """Return the new name of an `experimental-*` flag, None for any other flag."""
+    """Return the new name of an `experimental-*` flag, or None for any other flag."""
     new = old.removeprefix(PREFIX)
     return new if new != old and new in RENAMED else None
 
@@ -120,7 +120,7 @@ def replace_removed(values: Mapping[str, Any]) -> tuple[dict[str, Any], list[str
 
 
 def with_gate(text: str, old: str, gate: str, on: bool) -> str:
-    """Add the feature gate of a removed flag to the value of `--feature-gates`."""
+    """Add the gate that replaces a removed flag to the `--feature-gates` value `text`."""
     value = "true" if on else "false"
     try:
         gates = parse_gates(text)

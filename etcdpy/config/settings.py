@@ -105,7 +105,7 @@ class Config(
 
     @classmethod
     def for_test(cls, data_dir: Path) -> Config:
-        """Create the settings of a single member on free local ports, with short election timeouts."""
+        """Create settings for a single-member cluster on free local ports, with short election timeouts."""
         client, peer = Url("http://127.0.0.1:0"), PEER_URL_DEFAULT
         return cls(
             data_dir=data_dir,
@@ -118,7 +118,7 @@ class Config(
         )
 
     def default_initial_cluster(self) -> str:
-        """Return the initial cluster that consists only of this member."""
+        """Return an `--initial-cluster` value that contains only this member."""
         return ",".join(f"{self.name}={url}" for url in self.initial_advertise_peer_urls)
 
     @property
@@ -137,7 +137,7 @@ class Config(
 
     @property
     def has_initial_cluster(self) -> bool:
-        """Whether `--initial-cluster` was given, and is not just the default."""
+        """Whether the user specified `--initial-cluster` instead of relying on the default."""
         defaults = (INITIAL_CLUSTER_DEFAULT, self.default_initial_cluster())
         is_given = self.is_set("initial-cluster") or self.initial_cluster not in defaults
         return is_given and bool(self.initial_cluster)
@@ -167,7 +167,7 @@ class Config(
 
     @property
     def compaction_retention(self) -> float:
-        """Retention of auto compaction in seconds or revisions, 0 if it is disabled; raises ConfigError."""
+        """The auto-compaction retention in seconds or revisions, or 0 if disabled. Raises ConfigError."""
         text = self.auto_compaction_retention
         if text.isascii() and text.removeprefix("+").isdigit():
             return int(text) * (HOUR_S if self.auto_compaction_mode == "periodic" else 1)

@@ -41,7 +41,7 @@ EMPTY_IS_DEFAULT = ("cors", "initial-cluster-state", "self-signed-cert-validity"
 TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
 ENVIRONMENT_FILE_HINT = "save the environment file with LF line ends, and without quotes if Docker reads it"
 
-# The type of ignored flags, which accept any value or none.
+# The value type for ignored flags, which can be given with any value or without one.
 IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
 
 
@@ -62,7 +62,7 @@ class VersionRequested(Exception):
 
 
 class ShadowedVariable(ConfigError):
-    """A flag is set on the command line and in the environment."""
+    """A flag is set both on the command line and in the environment."""
 
     def __init__(self, variable: str) -> None:
         super().__init__(
@@ -113,7 +113,7 @@ def load(
     values, warnings = removed_flags.replace_removed(values)
     messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)
     if any(values.get(name) for name in DISCOVERY_FLAGS):
-        # With discovery there is no default initial cluster, even if a config file names it explicitly.
+        # Discovery disables the default initial cluster, even if a config file spells out the default value.
         is_default = "initial-cluster" not in explicit
         if is_default or (path and values["initial-cluster"] == INITIAL_CLUSTER_DEFAULT):
             values["initial-cluster"] = ""
@@ -194,7 +194,7 @@ def parse_value(name: str, value_type: ValueType[Any], text: str) -> Any:
 
 
 def type_of(name: str) -> ValueType[Any] | None:
-    """Return the type of a flag's value, None for an unknown flag."""
+    """Return the type of a flag's value, or None for an unknown flag."""
     name = removed_flags.new_name(name) or name
     if name in FLAGS:
         return FLAGS[name].value_type
@@ -206,7 +206,7 @@ def type_of(name: str) -> ValueType[Any] | None:
 
 
 def is_secret(name: str) -> bool:
-    """Return whether a flag's value must be hidden. `name` may be a flag of an embedding program."""
+    """Return whether a flag's value must be hidden. The flag may belong to a program that embeds etcdpy."""
     return FLAGS[name].is_secret if name in FLAGS else looks_secret(name)
 
 
@@ -272,7 +272,7 @@ def from_environment(
 
 
 def variable_text(name: str, environment: Mapping[str, str], messages: list[DeferredLog]) -> str:
-    """Return a flag's environment variable, minus any CR or quotes left by an environment file."""
+    """Return a flag's value from the environment, without any CR or quotes left by an environment file."""
     variable = variable_of(name)
     given = environment.get(variable, "")
     if f"\r{PREFIX}" in given:

@@ -1,6 +1,6 @@
-"""Flags of etcd that etcdpy does not support.
+"""etcd flags that etcdpy does not support.
 
-They affect security or which cluster the member joins, and must not be ignored. The member refuses to start.
+They affect security or which cluster the member joins, so ignoring them is unsafe. Startup fails instead.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ REQUEST_RECOMMENDED_BYTES = 10 * 1024**2
 TLS_VERSIONS = ("TLS1.2", "TLS1.3")
 SINGLE_PORT = "Running http and grpc server on single port. This is not recommended for production."
 SIMPLE_TOKEN = "simple token is not cryptographically signed"
-# Warnings of etcd that almost every member logs.
+# etcd warnings that almost every member logs.
 ROUTINE = (SINGLE_PORT, SIMPLE_TOKEN)
 NEEDS_TRACING = "--enable-distributed-tracing requires OpenTelemetry: pip install 'etcdpy-server[tracing]'"
 
@@ -76,7 +76,7 @@ class UnsetAdvertiseClientUrls(ConfigError):
 
 
 def check(config: Config) -> None:
-    """Check the settings. Raises ConfigError if etcd refuses them or etcdpy does not support them."""
+    """Check the settings. Raises ConfigError if etcd would reject them or etcdpy does not support them."""
     if config.logger != "zap":
         reason = "--logger=capnslog is removed in v3.5"
         raise ConfigError(
@@ -103,7 +103,7 @@ def check(config: Config) -> None:
 
 
 def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
-    """Return the initial cluster of a member without data. Raises ConfigError if it is missing or invalid."""
+    """Return the initial cluster for a new member. Raises ConfigError if the flag is missing or invalid."""
     try:
         urls_by_name = config.initial_urls_by_name
     except BadUrl as error:

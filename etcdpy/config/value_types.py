@@ -54,7 +54,7 @@ class BadValue(ValueError):
 
 
 class WrongType(ValueError):
-    """A value in a config file has the wrong type. `go_type` is set if an element of a list is wrong."""
+    """A config file value has the wrong type. `go_type` is set if the bad value is a list element."""
 
     def __init__(self, found: str, go_type: str = "") -> None:
         super().__init__(found)
@@ -95,7 +95,7 @@ _DIGITS = re.compile(r"[+-]?(0[xX][0-9a-fA-F_]+|0[bB][01_]+|0[oO][0-7_]+|0[0-7_]
 
 
 def parse_integer(low: int, high: int) -> Callable[[str], int]:
-    """Return a parser for Go's integer literals between two bounds."""
+    """Return a parser for Go-style integer literals in the range `low` to `high`."""
 
     def parse(text: str) -> int:
         signed = text[:1] in ("+", "-")
@@ -173,12 +173,12 @@ def load_list(value: object) -> tuple[str, ...]:
 
 
 def parse_set(text: str) -> tuple[str, ...]:
-    """Parse a comma-separated list to a sorted tuple without duplicates."""
+    """Parse a comma-separated list into a sorted tuple without duplicates."""
     return tuple(sorted(set(text.split(",")))) if text else ()
 
 
 def parse_url_list(text: str) -> tuple[Url, ...]:
-    """Parse URLs to a sorted tuple without duplicates. Raises BadValue."""
+    """Parse URLs into a sorted tuple without duplicates. Raises BadValue."""
     if not text:
         return ()
     try:
@@ -198,7 +198,7 @@ def load_origins(value: object) -> tuple[str, ...]:
 
 
 def choice(*allowed: str) -> ValueType[str]:
-    """Create an enumeration type. As in etcd, values from a config file are not checked against it."""
+    """Create an enumeration type. As in etcd, values from a config file are not checked against `allowed`."""
 
     def parse(text: str) -> str:
         if text not in allowed:
@@ -226,7 +226,7 @@ MILLISECONDS = _integer("uint", 0, 2**64 - 1, unit="_ms")
 DURATION: ValueType[float] = ValueType(
     "time.Duration", parse_duration, load_duration, duration_text, unit="_s"
 )
-# The next two types are used only by etcdpy's own flags. Config files accept their command-line syntax.
+# Only etcdpy's own flags use the next two types. Their values use command-line syntax even in a config file.
 LONG_DURATION: ValueType[float] = ValueType(
     "duration",
     parse_long_duration,
@@ -276,6 +276,6 @@ def path(default: T) -> ValueType[Path | T]:
 
 
 def json_type(value: object) -> str:
-    """Return the name of a value's type in JSON."""
+    """Return the JSON name for a value's type."""
     names = {bool: "bool", int: "number", float: "number", str: "string", list: "array", dict: "object"}
     return names.get(type(value), "null" if value is None else "string")

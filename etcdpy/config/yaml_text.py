@@ -26,8 +26,8 @@ LINE_HINTS = (
     (r'"[^"]*\\', "put a value with backslashes in single quotes"),
     (r":\s+([*&!%@`]|\[[0-9a-fA-F:]+\]:|.*:(\s|$))", "put the value in quotes"),
 )
-# Matches the name that a YAML error quotes. It may be a password: a value that starts with `*`, `&` or `!` is
-# parsed as an alias, anchor or tag.
+# Matches the name quoted in a YAML error. That name may be a password, because a value that starts with `*`,
+# `&` or `!` is parsed as an alias, anchor or tag.
 _QUOTED_NAME = re.compile(r"(?:(?<=alias)|(?<=anchor)|(?<=tag)|(?<=handle)) ['\"].*")
 _KEY_OR_COMMENT = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
 
@@ -45,8 +45,8 @@ class _Loader(yaml.SafeLoader):
             super().__init__(text)
             return
         super().__init__("")
-        # Go's parser is a port of libyaml, which accepts tabs between tokens; PyYAML's own does not. Nodes
-        # are still composed in Python, because deep nesting overflows the stack in C.
+        # Use libyaml, of which Go's parser is a port. Unlike PyYAML's parser, it accepts tabs between tokens.
+        # Nodes are still composed in Python, because deep nesting would overflow the C stack.
         parser = yaml.CSafeLoader(text)
         for name in ("check_event", "peek_event", "get_event"):
             setattr(self, name, getattr(parser, name))
@@ -119,7 +119,7 @@ def syntax_hint(line: str) -> str:
 
 
 def _parse_json(text: str, error: ConfigError) -> Document:
-    """Parse JSON that is not valid YAML, such as escaped surrogate pairs. On failure, raise `error`."""
+    """Parse JSON that YAML rejects, such as JSON with escaped surrogate pairs. On failure, raise `error`."""
     try:
         content = json.loads(text)
         json.dumps(content, ensure_ascii=False).encode()  # rejects a lone surrogate

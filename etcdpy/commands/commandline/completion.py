@@ -19,7 +19,7 @@ SHELLS: Final = ("bash", "zsh", "fish", "powershell")
 
 
 def completion_script(root: Command, shell: str) -> str:
-    """Return the completion script of a program for one of `SHELLS`."""
+    """Return a program's completion script for `shell`, which must be one of `SHELLS`."""
     match shell:
         case "bash":
             return _bash(root)

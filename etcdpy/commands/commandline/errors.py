@@ -34,7 +34,7 @@ def check_argument_count(arguments: Sequence[str], count: int, text: str) -> Non
 
 @contextmanager
 def value_errors(template: str = "{}", code: int = EXIT_BAD_ARGUMENTS) -> Iterator[None]:
-    """Convert a parser's ValueError to a CommandError whose message is `template`, filled with its text."""
+    """Convert a parser's ValueError to a CommandError. The error's text is substituted into `template`."""
     try:
         yield
     except ValueError as error:

@@ -55,8 +55,8 @@ def _parse(text: str, base: int, function: str, lowest: int, highest: int) -> in
     if not digits.isascii() or not digits[:1].isalnum() or digits[-1:].isspace():
         raise ValueError(f"{context}: invalid syntax")
     if base != 0:
-        # Go accepts underscores and prefixes such as 0x only with base 0, but Python always does. Make `int`
-        # reject both; the leading 0 invalidates a prefix.
+        # Go accepts underscores and prefixes such as 0x only with base 0, but Python always accepts them. To
+        # make `int` reject both, replace the underscores and put a 0 in front of any prefix.
         digits = "0" + digits.replace("_", "!")
     if base == 0 and re.fullmatch(r"0[0-7]+", digits):
         digits = f"0o{digits}"
@@ -186,6 +186,6 @@ def _json_letter(letter: str) -> str:
     number = ord(letter)
     if number in INVALID_BYTES:
         return r"\ufffd"
-    # Unlike Go, also escape C1 controls, which terminals interpret
+    # Unlike Go, also escape C1 control characters, because terminals interpret them.
     is_control = number < 0x20 or 0x80 <= number < 0xA0
     return f"\\u{number:04x}" if is_control or letter in "<>&\u2028\u2029" else letter

@@ -32,7 +32,7 @@ Value = str | int | bool | Seconds | tuple[str, ...]
 
 
 def value_text(value: Value) -> str:
-    """Format the value of a flag in the syntax of the command line."""
+    """Format a flag's value as it would be written on the command line."""
     match value:
         case tuple():
             return ",".join(value)
@@ -78,7 +78,7 @@ class Flag:
                 return "strings"
 
     def parse(self, text: str) -> Value:
-        """Convert the text of the flag to its value. Raises ValueError with the message of Go's parser."""
+        """Parse the flag's value from `text`. Raises ValueError with the same message as Go's parser."""
         match self.default:
             case bool():
                 return parse_bool(text)
@@ -161,7 +161,7 @@ class Command:
         return " ".join((*self.parents, self.name))
 
     def child(self, name: str, *, by_prefix: bool = False) -> Command | None:
-        """Return the subcommand of this name. `by_prefix` also accepts an unambiguous abbreviation."""
+        """Return the subcommand with this name. With `by_prefix`, also accept an unambiguous abbreviation."""
         for command in self.commands:
             if command.name == name:
                 return command
@@ -177,10 +177,10 @@ def define_command(
     flags: tuple[Flag, ...] = (),
     **attributes: Any,
 ) -> Command:
-    """Define a command that runs a function. `attributes` are other attributes of `Command`.
+    """Define a command that runs a function. `attributes` are passed on to `Command`.
 
     Args:
-        usage: the full path and the arguments, such as `etcdpyctl lease grant <ttl>`.
+        usage: the full command path and its arguments, such as `etcdpyctl lease grant <ttl>`.
     """
     *parents, name = takewhile(lambda word: word[0].isalpha(), usage.split())
     return Command(name, short, f"{usage} [flags]", flags, run=run, parents=tuple(parents), **attributes)
@@ -200,7 +200,7 @@ class Invocation:
 
 
 class HelpRequested(Exception):
-    """The command line requests the help page of a command."""
+    """Raised when the command line asks for a command's help page."""
 
     def __init__(self, command: Command) -> None:
         super().__init__(command.path)
@@ -312,7 +312,7 @@ def _flags_with_value(path: Sequence[Command]) -> set[str]:
 
 
 def _result_of_help(root: Command, words: list[str], *, by_prefix: bool) -> HelpRequested | UsageError:
-    """Return the exception for `help WORDS`. Words after the last command name are ignored."""
+    """Return the exception that `help WORDS` should raise. Words after the last command name are ignored."""
     if words[:1] in (["help"], ["--help"], ["-h"]):
         return HelpRequested(help_command(root))
     command = root

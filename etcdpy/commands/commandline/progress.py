@@ -96,7 +96,7 @@ def file_progress(label: str, path: Path, expected_bytes: int = 0) -> Progress:
     def measure() -> int:
         try:
             return path.stat().st_size
-        except OSError:  # not yet created, or renamed already
+        except OSError:  # not created yet, or already renamed
             return 0
 
     return Progress(label, expected_bytes, in_bytes=not expected_bytes, measure=measure)

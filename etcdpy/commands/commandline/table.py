@@ -1,4 +1,4 @@
-"""Tables: with borders, as etcdctl and etcdutl print them for `--write-out=table`, or as plain columns."""
+"""Formats tables as plain columns, or with borders as etcdctl and etcdutl do for `--write-out=table`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]], *, is_numeric: bool = False) -> str:
-    """Return a table without borders. `is_numeric` right-aligns all columns but the last, which has names."""
+    """Return a table without borders. If `is_numeric`, right-align every column except the last."""
     rows = [[heading.upper() for heading in headings], *rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)][:-1]
     if is_numeric:

@@ -1,4 +1,4 @@
-"""Output of the command `version` of `etcdpyctl` and `etcdpyutl`."""
+"""The output of the `version` command in `etcdpyctl` and `etcdpyutl`."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def _confirm(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any, text:
 
 
 def _call_tolerating(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any, tolerated: str) -> bool:
-    """Send a request. Return False if it fails with the text `tolerated`; raise CommandError otherwise."""
+    """Send a request. Return False if its error message is `tolerated`; other errors raise CommandError."""
     try:
         client.try_call(rpc, request)
     except EtcdError as error:
@@ -51,7 +51,7 @@ def _call_tolerating(client: CommandClient, rpc: UnaryRpc[Any, Any], request: An
 
 
 def auth_enable(arguments: Sequence[str], options: Options) -> None:
-    """Enable authentication. If the user `root` does not have the role `root`, grant it first."""
+    """Enable authentication, first granting the `root` role to the `root` user if necessary."""
     check_argument_count(arguments, 0, "auth enable command does not accept any arguments")
     client = open_client(options)
     if not _call_tolerating(client, rpcs.AUTH_ENABLE, pb.AuthEnableRequest(), NO_ROOT_ROLE):

@@ -26,7 +26,7 @@ MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, Mak
 
 
 def now(arguments: Sequence[str], options: Options) -> None:
-    """Take a base snapshot on the first endpoint with continuous backup, wait, and print its revision."""
+    """Take a base snapshot on the first endpoint with backup enabled. Print its revision when done."""
     check_argument_count(arguments, 0, "backup now does not accept any arguments")
     client = open_client(options)
     client.printer.require_format("simple", "json")

@@ -87,7 +87,7 @@ class LoadTest:
             raise CommandError(f"prefix {quote(prefix)} has keys. {hint}", EXIT_INVALID_INPUT)
 
     def run(self, start_times: Iterator[float]) -> None:
-        """Start one put at each of `start_times` (seconds from now), or as soon as a client is free."""
+        """Start a put at each of `start_times` (seconds from now). If all clients are busy, the put waits."""
         started = time.monotonic()
         with ThreadPoolExecutor(self._clients) as threads:
             for number, start_time in enumerate(start_times):
@@ -175,7 +175,7 @@ def perf(arguments: Sequence[str], options: Options) -> None:
 
 
 def datascale(arguments: Sequence[str], options: Options) -> None:
-    """Put a number of keys as fast as possible, and print how much memory the server uses for them."""
+    """Write keys as fast as possible, and print how much memory the server uses for them."""
     count, clients = SCALE_LOADS[_parse_load(options)]
     client = open_client(options)
     half = SCALE_PAIR_BYTES // 2
@@ -194,7 +194,7 @@ def datascale(arguments: Sequence[str], options: Options) -> None:
 
 
 def _read_memory_bytes(settings: Settings, when: str) -> float:
-    """Return the resident memory from the metrics of the first endpoint. Raises CommandError."""
+    """Return the first endpoint's resident memory, as reported in its metrics. Raises CommandError."""
     dialer = Dialer(Endpoint.parse(settings.endpoints[0]), settings.tls, CLEANUP_TIMEOUT_SECONDS)
     text = ""
     try:

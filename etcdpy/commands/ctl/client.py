@@ -61,7 +61,7 @@ REQUEST_BYTES_MAX: Final = 2 << 20
 RESPONSE_BYTES_MAX: Final = 2**31 - 1
 # Matches the Python gRPC library's error for a message that exceeds the size limit.
 TOO_LARGE: Final = re.compile(r"CLIENT: (Sent|Received) message larger than max \((\d+ vs\. \d+)\)")
-# Go's names for the gRPC status codes where converting the Python name to CamelCase is wrong.
+# Go's names for gRPC status codes, where they are not simply the Python name in CamelCase.
 GO_CODES: Final = {"CANCELLED": "Canceled", "OK": "OK"}
 
 
@@ -87,7 +87,7 @@ class CommandClient:
         self.caller.on_failure = partial(note_failure, settings)
 
     def authenticate(self) -> None:
-        """Fetch an auth token if a user is set. As in etcdctl, a failure exits with EXIT_BAD_CONNECTION."""
+        """Fetch an auth token if a user is set. On failure, exit with EXIT_BAD_CONNECTION like etcdctl."""
         from etcdpy.client.sync_async import run_sync
 
         with command_errors(EXIT_BAD_CONNECTION):
@@ -184,7 +184,7 @@ def create_client(
     printer: Printer,
     token: str = "",
 ) -> CommandClient:
-    """Create an unauthenticated client for a cluster; timeouts and limits come from the global flags.
+    """Create a client without authenticating it yet. Timeouts and limits come from the global flags.
 
     Raises CommandError.
     """
@@ -331,7 +331,7 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
 
 @contextmanager
 def command_errors(code: int = EXIT_ERROR, template: str = "{}") -> Iterator[None]:
-    """Convert an EtcdError to a CommandError whose message is `template`, filled with Go's error text."""
+    """Convert an EtcdError to a CommandError. The Go client's error text is substituted into `template`."""
     from etcdpy.client.errors import EtcdError
 
     try:

@@ -1,6 +1,6 @@
-"""The command tree of `etcdpyctl`: names, usage lines, flags and descriptions, with the texts of etcdctl.
+"""The command tree of `etcdpyctl`: names, usage lines, flags and descriptions. The wording matches etcdctl's.
 
-The module of a command is imported only when the command runs, because imports dominate the run time of short
+Each command's module is imported only when the command runs, because imports dominate the run time of short
 commands.
 """
 
@@ -28,7 +28,7 @@ UTILITY: Final = "Utility commands"
 
 
 def _import_on_run(module: str, function: str) -> Callable[[Sequence[str], Options], None]:
-    """Return a wrapper that imports `etcdpy.commands.ctl.<module>` and runs `function` when it is called."""
+    """Return a wrapper that, when called, imports `etcdpy.commands.ctl.<module>` and runs `function`."""
 
     def run(arguments: Sequence[str], options: Options) -> None:
         if not options.is_set("debug"):

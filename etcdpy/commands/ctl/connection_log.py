@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from etcdpy.client.settings import Endpoint, Settings
     from etcdpy.operations.doctor.causes import Failure
 
-    # An endpoint and the `id` of its TLS settings, which distinguishes the two clients of `make-mirror`.
+    # An endpoint and the `id` of its TLS settings. The `id` tells the two `make-mirror` clients apart.
     Key = tuple[str, int]
 
 DIAGNOSIS_TIMEOUT_S_MAX: Final = 2.0
@@ -28,7 +28,7 @@ _writers: list[Future[None]] = []
 
 
 def note_failure(settings: Settings, endpoint: Endpoint) -> None:
-    """Record a failed connection attempt. The first failure of an endpoint starts its diagnosis."""
+    """Record a failed connection attempt. The first time an endpoint fails, start diagnosing the cause."""
     from etcdpy.operations.doctor import threads
 
     key = (endpoint.text, id(settings.tls))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def is_requested(command: Command | None, argv: Sequence[str]) -> bool:
-    """Return whether `argv` may name a moved command, given that parsing stopped at `command`."""
+    """Return whether `argv` might name a moved command. `command` is the point at which parsing stopped."""
     if command is SNAPSHOT:
         words = [word for word in argv if word not in ("", "s")]  # `s` abbreviates `save`
         return any(name.startswith(word) for name in ("restore", "status") for word in words)
@@ -45,7 +45,7 @@ def _moved(path: str, flags: tuple[Flag, ...]) -> Command:
 
 
 def _defrag() -> Command:
-    """Return `defrag` extended with `--data-dir`. If the flag is empty, it defragments the endpoints."""
+    """Return `defrag` with an added `--data-dir` flag. Without that flag, it defragments the endpoints."""
     online, data_dir = ROOT.child("defrag"), Flag("data-dir", "", _warning("defrag"))
     assert online is not None
 

@@ -35,12 +35,12 @@ def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
         return client.settings.endpoints
     with command_errors(template="failed to fetch endpoints from etcd cluster member list: {}"):
         response = client.try_call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
-    # Escape control characters: such a URL is unreachable anyway, and the error message prints it.
+    # Escape control characters, because error messages print the URL. Such a URL is unreachable anyway.
     return tuple(printable(url) for member in response.members for url in member.clientURLs)
 
 
 def health(arguments: Sequence[str], options: Options) -> None:
-    """Check whether the cluster commits requests that are sent to each endpoint."""
+    """Check that each endpoint can get a request committed by the cluster."""
     client = open_client(options, authenticate=False)
     endpoints = _select_endpoints(client)
     with ThreadPoolExecutor(max(len(endpoints), 1)) as threads:
@@ -70,7 +70,7 @@ def _check_health(client: CommandClient, endpoint: str) -> EndpointHealth:
     try:
         endpoint_client.try_call(rpcs.RANGE, pb.RangeRequest(key=PROBE_KEY))
     except EtcdError as failure:
-        # The server denies the permission only after the quorum has confirmed the read, so it is healthy.
+        # "Permission denied" counts as healthy: the server returns it only after a quorum confirms the read.
         error = "" if failure.text == TEXT_PERMISSION_DENIED else go_error_text(failure)
     took = duration_text(time.monotonic() - started)
     if not error:

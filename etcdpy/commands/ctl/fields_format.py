@@ -29,7 +29,7 @@ def header(response: Any, in_hex: bool) -> Iterator[str]:
 
 
 def _id(number: int, in_hex: bool) -> str:
-    """Format the id of a cluster or of a member."""
+    """Format a cluster id or member id."""
     return f"{number:x}" if in_hex else str(number)
 
 
@@ -210,6 +210,6 @@ def role(response: pb.AuthRoleGetResponse, in_hex: bool) -> Iterator[str]:
 
 
 def roles(response: pb.AuthRoleListResponse, in_hex: bool) -> Iterator[str]:
-    """Yield the names of all roles in one line."""
+    """Yield a single line that lists all role names."""
     yield from header(response, in_hex)
     yield '"Roles" :' + "".join(f" {quote(name)}" for name in response.roles)

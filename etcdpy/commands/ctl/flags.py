@@ -1,6 +1,6 @@
-"""The flags of all `etcdpyctl` commands, with the defaults and descriptions of etcdctl.
+"""The flags of all `etcdpyctl` commands. Defaults and descriptions match etcdctl's.
 
-This module imports nothing large, so that a command line is parsed before the client library is loaded.
+This module avoids heavy imports, so that the command line can be parsed before the client library is loaded.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ def _value_json(value: Any) -> object:
 
 
 def grant_json(response: pb.LeaseGrantResponse) -> JsonObject:
-    """Convert the response to `lease grant`."""
+    """Convert a `lease grant` response."""
     return {**message_json(response.header), "ID": response.ID, "TTL": response.TTL, "Error": response.error}
 
 
@@ -59,7 +59,7 @@ def keep_alive_json(response: pb.LeaseKeepAliveResponse) -> JsonObject:
 
 
 def time_to_live_json(response: pb.LeaseTimeToLiveResponse) -> JsonObject:
-    """Convert the response to `lease timetolive`."""
+    """Convert a `lease timetolive` response."""
     keys = list(response.keys) or None
     numbers = {"id": response.ID, "ttl": response.TTL, "granted-ttl": response.grantedTTL}
     return {**message_json(response.header), **numbers, "keys": keys}
@@ -93,6 +93,6 @@ def membership_json_with_hex_ids(response: Any) -> JsonObject:
 
 
 def _with_hex_ids(message: Message, *names: str) -> JsonObject:
-    """Convert a message whose first fields are ids. They are included even if they are zero."""
+    """Convert a message whose first fields are ids. The ids are included even if they are zero."""
     ids: JsonObject = {name: f"{getattr(message, name):x}" for name in names}
     return ids | {name: value for name, value in message_json(message).items() if name not in ids}

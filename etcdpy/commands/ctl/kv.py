@@ -50,7 +50,7 @@ MISSING_PUT_ARGUMENTS: Final = "put command needs 1 argument and input from stdi
 
 
 def get(arguments: Sequence[str], options: Options) -> None:
-    """Print the key-value pairs of a key or a range of keys."""
+    """Print the key-value pairs for a single key or a key range."""
     request = range_request(arguments, options)
     client = open_client(options)
     response = (

@@ -66,7 +66,7 @@ class Candidate:
         """Wait until our key is the oldest in the queue. Raise CommandError on SIGINT or SIGTERM."""
         work = BackgroundWork(lambda: self._campaign(proposal))
         if work.wait(self.check) == "signal":
-            # Revoking the lease leaves no key behind, even if the key's put is still in flight.
+            # Revoking the lease guarantees that our key is removed, even if its put is still in flight.
             self._client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease.id))
             raise CommandError("context canceled")
         return work
@@ -82,7 +82,7 @@ class Candidate:
         self.release()
 
     def release(self) -> None:
-        """Delete our key within `--command-timeout`."""
+        """Delete our key, giving up after `--command-timeout`."""
         self._calls._timeout = self._client.command_timeout
         with _command_errors():
             self.entry.resign()
@@ -115,7 +115,7 @@ class BackgroundWork:
         threading.Thread(target=run, daemon=True).start()
 
     def wait(self, check: Callable[[], None] = lambda: None) -> str:
-        """Return the next event, `done` or `signal`. Raises the CommandError of `work` or of `check`."""
+        """Wait for the next event and return `done` or `signal`. Errors from `work` and `check` propagate."""
         # Python runs signal handlers only between blocking calls, so poll with a short timeout.
         while True:
             try:
@@ -130,7 +130,7 @@ class BackgroundWork:
 
 
 def lock(arguments: Sequence[str], options: Options) -> None:
-    """Acquire a lock and hold it while a command runs or, if none is given, until a signal arrives.
+    """Acquire a lock and hold it while a command runs. Without a command, hold it until a signal arrives.
 
     If the lock is lost, the command is terminated.
     """

@@ -1,4 +1,4 @@
-"""Writes the log of `etcdpyctl` to standard error."""
+"""Writes `etcdpyctl` log lines to standard error."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
-    # Like a Go program, exit without a traceback on SIGINT and when the reader of our output has exited.
+    # Like a Go program, exit without a traceback on SIGINT or a broken pipe.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     if hasattr(signal, "SIGPIPE"):  # not on Windows
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
@@ -78,14 +78,14 @@ def _parse(argv: Sequence[str]) -> Invocation:
 
 
 def version(arguments: Sequence[str], options: Options) -> None:
-    """Print the version of etcdpy and of the etcd API."""
+    """Print the etcdpy version and the etcd API version."""
     from etcdpy.commands.commandline.version import version_text
 
     sys.stdout.write(version_text(ROOT.name))
 
 
 def completion(arguments: Sequence[str], options: Options) -> None:
-    """Print the completion script of a shell."""
+    """Print the completion script for a shell."""
     from etcdpy.commands.commandline.completion import completion_script, parse_shell
 
     sys.stdout.write(completion_script(ROOT, parse_shell(ROOT, arguments)))

@@ -27,7 +27,7 @@ FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """A command's result, with one render function per supported format. Only the selected one is called.
+    """A command's result, with a render function per supported format. Only the selected format is rendered.
 
     The `fields` function takes the value of `--hex` and yields lines.
     """
@@ -53,7 +53,7 @@ class Printer:
             raise CommandError("unsupported output format", EXIT_BAD_FEATURE)
 
     def require_format(self, *formats: str) -> None:
-        """Raise CommandError unless the output format is one of these."""
+        """Raise CommandError unless the output format is one of `formats`."""
         if self.format not in formats:
             raise CommandError(f"{self.format} not supported as output format", EXIT_BAD_FEATURE)
 

@@ -137,7 +137,7 @@ def leases(response: pb.LeaseLeasesResponse) -> Output:
 def _lease(
     response: Any, text: str, json: Callable[[Any], object], fields: Callable[[Any, bool], Iterator[str]]
 ) -> Output:
-    # etcd's Go client has its own structs for these responses; etcdctl can marshal only their header.
+    # etcd's Go client uses its own structs for these responses, so the protobuf output is just the header.
     return Output(
         simple=lambda: text + "\n",
         json=lambda: json(response),

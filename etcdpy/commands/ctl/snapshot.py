@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 def save(arguments: Sequence[str], options: Options) -> None:
-    """Save a snapshot of one member. The file appears under its name only when it is complete."""
+    """Save a snapshot of one member. The file is renamed into place only once it is complete."""
     check_argument_count(arguments, 1, "snapshot save expects one argument <filename>")
     path = arguments[0]
     client = open_client(options)
@@ -61,7 +61,7 @@ def _open_temporary_file(temporary_path: str) -> BinaryIO:
 
 
 def _receive_snapshot(client: CommandClient, file: BinaryIO, timeout: float | None) -> str:
-    """Write the snapshot to a file and return the server's version, which is empty before etcd 3.6."""
+    """Write the snapshot to a file. Return the server's version, or "" for servers older than etcd 3.6."""
     size = 0
     version = ""
     try:

@@ -55,7 +55,7 @@ class BidirectionalStream:
         self._stream.send(request)
 
     def responses(self) -> Iterator[Any]:
-        """Yield the responses. Raises EtcdError, after which new streams use the next endpoint."""
+        """Yield the responses. On failure, raise EtcdError and switch new streams to the next endpoint."""
         try:
             yield from iterate_sync(self._stream.responses())
         except grpc.RpcError as error:
@@ -72,10 +72,7 @@ class BidirectionalStream:
 
 
 def renew_once(client: CommandClient, lease: int) -> pb.LeaseKeepAliveResponse:
-    """Renew a lease once.
-
-    The response for a lease that does not exist has a TTL of 0. Raises CommandError.
-    """
+    """Renew a lease once. If the lease does not exist, the response has a TTL of 0. Raises CommandError."""
     request = pb.LeaseKeepAliveRequest(ID=lease)
     call = client.caller.call(rpcs.LEASE_KEEP_ALIVE, request, timeout=client.command_timeout, repeatable=True)
     with command_errors(EXIT_BAD_CONNECTION):
@@ -95,7 +92,7 @@ class PrintableLeaseStream(LeaseStream):
 
 
 def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveResponse]:
-    """Renew a lease periodically and yield the responses, until it has expired or was revoked.
+    """Renew a lease periodically and yield the responses until the lease expires or is revoked.
 
     Raises CommandError.
     """
@@ -112,9 +109,9 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
 
 
 class ResumingWatch:
-    """A watch that continues after the last received revision if its stream breaks.
+    """A watch that resumes after the last received revision if its stream breaks.
 
-    The client library's `WatchStream` cannot serve here, because it hides the responses that commands print.
+    The client library's `WatchStream` is unsuitable here, because it hides the responses that commands print.
 
     Args:
         renews_token: log in again if the server rejects the token, instead of ending the watch.
@@ -131,9 +128,9 @@ class ResumingWatch:
         self._closed = threading.Event()
 
     def responses(self) -> Generator[pb.WatchResponse]:
-        """Yield the responses until the watch is closed, or cancelled by a response that has the reason.
+        """Yield responses until the watch is closed or the server cancels it. Raises EtcdError.
 
-        Responses that only confirm the creation are omitted. Raises EtcdError.
+        The cancellation response is yielded too. Responses that only confirm the watch's creation are not.
         """
         caller, renewals = self._client.caller, 0
         while not self._closed.is_set():

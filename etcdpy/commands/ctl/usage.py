@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.client import CommandClient
 
-# Defined here because the gRPC proxy forwards every RPC in `rpcs`, and a scan would show the proxy's clients
-# keys outside their namespace.
+# Defined here because the gRPC proxy forwards every RPC in `rpcs`. A forwarded scan would reveal keys outside
+# the proxy's namespace.
 SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResponse)
 # Flags that are copied into suggested commands. Passwords and tokens are excluded.
 CONNECTION_FLAGS: Final = (
@@ -39,14 +39,14 @@ CONNECTION_FLAGS: Final = (
 
 
 class ScanProgress(Progress):
-    """Shows the number of scanned keys, whose total is not known in advance."""
+    """Shows how many keys have been scanned so far. The total is not known in advance."""
 
     def _text(self) -> str:
         return f"{self._done:,} {self._label}" if self._done else ""
 
 
 def usage(arguments: Sequence[str], options: Options) -> None:
-    """Print the report of the first endpoint that responds."""
+    """Print the usage report for the first endpoint that responds."""
     request = _parse_request(arguments, options)
     client = open_client(options)
     client.printer.require_format("simple", "table", "json")

@@ -29,7 +29,7 @@ SUMS: Final = ("keys", "live_bytes", "history_bytes", "versions")
 def report_text(
     report: UsageReport, endpoint: str, program: Sequence[str], *, has_borders: bool, is_hex: bool
 ) -> str:
-    """Format a usage report. Suggested commands start with `program`: the name and connection flags."""
+    """Format a usage report. `program` is the program name and connection flags for suggested commands."""
     label = hex_label if is_hex else key_label
     table = table_text if has_borders else partial(columns_text, is_numeric=True)
     sizes = ["live", "history", "versions"] if report.has_history else ["live"]

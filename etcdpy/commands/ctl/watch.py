@@ -1,4 +1,4 @@
-"""The command `watch`: prints the events of keys and runs a command for each event."""
+"""The command `watch`, which prints changes to keys and can run a command for each event."""
 
 from __future__ import annotations
 
@@ -167,7 +167,7 @@ def _start_watch(
 
 
 def _print_events(client: CommandClient, stream: ResumingWatch, command: Sequence[str]) -> None:
-    """Print the events of a watch, and run the command for each, until the watch is canceled."""
+    """Print each event of a watch and run `command` for it, until the watch is canceled."""
     try:
         for response in stream.responses():
             if response.canceled:
@@ -202,9 +202,9 @@ def _run_for_event(command: Sequence[str], revision: int, event: kv.Event) -> No
 def run_command(
     command: Sequence[str], variables: dict[str, str], may_continue: Callable[[], bool] | None = None
 ) -> tuple[int, str]:
-    """Run a command with additional environment variables; terminate it when `may_continue` returns False.
+    """Run a command with extra environment variables. Terminate it if `may_continue` returns False.
 
-    Return its exit code and, if it failed, an error message in the format of Go's `os/exec`.
+    Return its exit code and an error message in the format of Go's `os/exec`, which is empty on success.
     """
     # Do not pass on the variable that we set for our own gRPC library.
     environment = {name: value for name, value in os.environ.items() if (name, value) != flags.LIBRARY_LOG}

@@ -42,7 +42,7 @@ class Endpoint:
 
     Attributes:
         url: the value from `--endpoints`, possibly without a scheme, or `https://HOST:PORT` from DNS.
-        priority: the SRV priority. Higher values are used only if no lower one is available.
+        priority: the SRV priority. Available endpoints with the lowest value are used first.
         weight: the relative share of connections among endpoints with the same priority.
     """
 

@@ -122,7 +122,7 @@ async def _check_listen_address(address: str, targets: Sequence[Target]) -> tupl
 def _is_reached_by(listening: str, address: str) -> bool:
     """Return whether connections to `address` would reach a listener bound to `listening`.
 
-    If they would, the gateway would connect to itself in an endless loop (CVE-2020-15114).
+    Such an endpoint would make the gateway connect to itself in an endless loop (CVE-2020-15114).
     """
     return address == listening or (is_wildcard(listening) and is_local(_family(address), (address, 0)))
 
@@ -132,7 +132,7 @@ def _family(address: str) -> socket.AddressFamily:
 
 
 async def _resolve(host: str, purpose: str) -> list[str]:
-    """Return the IP addresses of a host, IPv4 first. Raises CommandError, which mentions `purpose`."""
+    """Return a host's IP addresses, IPv4 first. Raises CommandError, with `purpose` in the message."""
     try:
         if not host:
             raise OSError("no host")

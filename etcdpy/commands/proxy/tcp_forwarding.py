@@ -28,7 +28,7 @@ CONNECT_TIMEOUT_S: Final = 5.0
 BACKLOG: Final = 4096
 # Errors caused by a lack of local resources. They do not deactivate the endpoint.
 LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
-# The weight used for a weight-0 endpoint when others have weights. RFC 2782 asks for a very small share.
+# Replaces a weight of 0 when other endpoints have nonzero weights. RFC 2782 calls for a very small share.
 SMALLEST_WEIGHT: Final = 0.01
 
 
@@ -96,7 +96,7 @@ class Forwarder:
         client.transport.close()
 
     def pick(self) -> Target | None:
-        """Pick an active target with the best priority: by weight, or round-robin without weights."""
+        """Pick an active target with the best priority. Use weights if any are set, or else round-robin."""
         active = [target for target in self._targets if target.is_active]
         best = min((target.priority for target in active), default=0)
         active = [target for target in active if target.priority == best]
@@ -167,7 +167,7 @@ class _Connection(asyncio.Protocol):
         self._forward(data)
 
     def eof_received(self) -> bool:
-        """Forward the EOF to the paired connection, or close both if both directions have now ended."""
+        """Forward the EOF to the paired connection. If both directions have ended, close both connections."""
         self.has_ended = True
         if self.other is None:
             return True
@@ -223,7 +223,7 @@ class _ClientConnection(_Connection):
 
 
 class _TargetConnection(_Connection):
-    """The connection to a target, for one client."""
+    """The connection to a target on behalf of one client."""
 
     __slots__ = ("_client",)
 

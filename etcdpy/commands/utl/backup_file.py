@@ -63,7 +63,7 @@ def _open_bbolt(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Cont
         if NAMES[Bucket.KEY] not in reader.buckets():
             raise foreign(name, "it is a bbolt database of another program")
         if needs_digest and not bolt.has_digest(size):
-            # A plain copy of a database is a whole number of pages, so report any trailing bytes.
+            # A plain database copy consists of whole pages, so mention any trailing bytes.
             rest = (
                 f": {name} ends with bytes that are neither a page nor a hash"
                 if size % reader.meta.page_bytes
@@ -111,6 +111,6 @@ def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Conte
 
 
 def _path_of(file: IO[bytes]) -> Path:
-    """Return a path that reopens a file, even an anonymous one."""
+    """Return a path that can be used to reopen the file, even if the file is anonymous."""
     name: object = file.name
     return Path(name if isinstance(name, str) else f"/dev/fd/{file.fileno()}")

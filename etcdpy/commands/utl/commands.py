@@ -1,4 +1,4 @@
-"""The command tree of `etcdpyutl`: names, usage lines, flags and descriptions, with the texts of etcdutl.
+"""The command tree of `etcdpyutl`: names, usage lines, flags and descriptions. The wording matches etcdutl's.
 
 Also contains the commands that read no files: `version` and `completion`.
 """
@@ -26,12 +26,12 @@ NAME: Final = "etcdpyutl"
 
 
 def version(arguments: Sequence[str], options: Options) -> None:
-    """Print the version of etcdpy and of the etcd API."""
+    """Print the etcdpy version and the etcd API version."""
     sys.stdout.write(version_text(NAME))
 
 
 def completion(arguments: Sequence[str], options: Options) -> None:
-    """Print the completion script of a shell."""
+    """Print the completion script for a shell."""
     sys.stdout.write(completion_script(ROOT, parse_shell(ROOT, arguments)))
 
 

@@ -108,7 +108,7 @@ def _require_absent(layout: Layout) -> None:
         raise CommandError(f'data-dir "{layout.data_dir}" not empty or could not be read')
     if _is_occupied(layout.wal_dir):
         raise CommandError(f'wal-dir "{layout.wal_dir}" exists')
-    # Keep the staging directory until a run succeeds: it stops a member from starting with no data.
+    # Keep the staging directory until a run succeeds, so that a member cannot start here with no data.
     _empty(layout.data_dir / STAGING_NAME)
     if layout.wal_dir != layout.data_dir:
         shutil.rmtree(layout.wal_dir / STAGING_NAME, ignore_errors=True)
@@ -143,8 +143,8 @@ def _remove_directories(created: list[Path]) -> None:
 def _move_segments(staged: Path, target: Path) -> None:
     """Move the WAL segments to their final directory.
 
-    The newest segment is moved first, because readers can detect that the start of a log is missing, but not
-    that its end is missing.
+    The newest segment is moved first, because a reader can detect missing segments at the start of a log but
+    not at the end.
     """
     for segment in sorted(staged.glob("*.wal"), reverse=True):
         segment.rename(target / segment.name)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.v2_format import ClusterState
 
 
-BATCH_OPERATIONS_MAX = 1 << 30  # never flush automatically; `write_database` does it
+BATCH_OPERATIONS_MAX = 1 << 30  # never flush automatically; `write_database` flushes explicitly
 REVISION_MAX = (1 << 63) - 1
 
 
@@ -55,7 +55,7 @@ class Contents:
     size_bytes: int
 
     def items(self, bucket: Bucket) -> Iterable[tuple[bytes, bytes]]:
-        """Return the rows of a bucket. A missing bucket, as in files of old etcd versions, has no rows."""
+        """Return a bucket's rows. Files from old etcd versions may lack the bucket; treat it as empty."""
         source = self.buckets.get(NAMES[bucket])
         return () if source is None else source()
 
@@ -99,7 +99,7 @@ def read_contents(reader: bolt.BoltFile) -> Contents:
 
 
 def is_lmdb(path: Path) -> bool:
-    """Return whether a file is an LMDB database, as etcdpy writes it."""
+    """Return whether a file is an LMDB database, the format that etcdpy uses."""
     if not stat.S_ISREG(path.stat().st_mode):
         return False
     with path.open("rb") as file:
@@ -131,7 +131,7 @@ def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None
 
 
 def read_bucket(reader: bolt.BoltFile, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:
-    """Return the rows of a bucket. A missing bucket, as in files of old etcd versions, has no rows."""
+    """Return a bucket's rows. Files from old etcd versions may lack the bucket; treat it as empty."""
     with suppress(bolt.NoSuchBucket):
         return reader.items(NAMES[bucket])
     return iter(())
@@ -205,7 +205,7 @@ def _remove_lmdb_lock(path: Path) -> None:
 
 
 def _copy_buckets(backend: Backend, contents: Contents) -> set[int]:
-    """Copy all buckets except keys and members. Return the ids of the leases."""
+    """Copy all buckets except those for keys and members. Return the lease ids."""
     leases = set()
     for bucket in ETCD_BUCKETS:
         if bucket in (Bucket.KEY, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):

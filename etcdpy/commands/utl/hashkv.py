@@ -1,8 +1,8 @@
 """The command `hashkv`: computes the HashKV that a running member with this database would return.
 
-HashKV excludes records that compaction may already have deleted on another member. Up to the compacted
-revision, it includes only the newest record of each key as of the hashed revision. Finding those records
-takes an extra pass over a compacted backup, with all of its keys in memory.
+HashKV excludes records that compaction may already have deleted on another member. A record at or below the
+compacted revision is included only if it is its key's newest record as of the hashed revision. For a
+compacted backup, finding those records takes an extra pass that holds all keys in memory.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ FUTURE_REVISION = "mvcc: required revision is a future revision"
 
 
 def hashkv(arguments: Sequence[str], options: Options) -> None:
-    """Print the hash of a snapshot or of the database of a stopped etcd or etcdpy member."""
+    """Print the hash of a snapshot, or of a stopped etcd or etcdpy member's database."""
     check_format(options.text("write-out"))
     path, revision = Path(arguments[0]), options.number("rev")
     require_exists(path)
@@ -57,7 +57,7 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
 
 
 def _has_usable_index(path: Path) -> bool:
-    """Return whether the file can be opened as a member's database, whose index keeps keys out of memory."""
+    """Return whether we can open the file as a member's database and use its index, which saves memory."""
     is_in_data_directory = (path.parent.parent / LOCK_FILE_NAME).is_file()
     return (
         is_in_data_directory and is_lmdb(path) and all(os.access(one, os.W_OK) for one in (path, path.parent))

@@ -1,9 +1,9 @@
 """The commands `import` and `export`, which convert a stopped member from etcd to etcdpy and back.
 
 The conversion keeps the member and cluster ids, the term and vote, and all log entries that the member may
-have acknowledged, so it rejoins its cluster as if it had been restarted. The new log starts at the database's
-applied index, with a Raft snapshot at that index. A follower that lacks earlier entries receives a snapshot,
-as it would after any log compaction.
+have acknowledged. The member therefore rejoins its cluster as if it had been restarted. The new log starts at
+the database's applied index, with a Raft snapshot at that index. A follower that lacks earlier entries
+receives a snapshot, as it would after any log compaction.
 """
 
 from __future__ import annotations
@@ -163,7 +163,7 @@ def _conf_state(members: ClusterState) -> ConfState:
 
 
 def _open_bbolt_database(source: Layout, path: Path, member: StoppedMember) -> bolt.BoltFile:
-    """Open the member's bbolt database, or a newer snapshot that it received but has not installed yet."""
+    """Open the member's bbolt database, or a newer snapshot that was received but not yet installed."""
     reader = open_bbolt(path)
     received = ReceivedDatabases(source.snap_dir).path(member.snapshot_index)
     if _stored_position(reader)[0] < member.snapshot_index and received.is_file():
@@ -183,8 +183,8 @@ def _membership(
 ) -> tuple[ClusterState, Iterable[tuple[bytes, bytes]]]:
     """Return the membership and the rows of the v2 store at an index.
 
-    etcd 3.6 and later have no v2 store and read the membership from the database. Older versions rebuild it
-    from the Raft snapshot and the log; in a 3.5.1 database, the member's own client URLs are missing.
+    etcd 3.6 and later have no v2 store and read the membership from the database. Older versions rebuild the
+    membership from the Raft snapshot and the log. A 3.5.1 database lacks the member's own client URLs.
     """
     stored = dict(read_bucket(reader, Bucket.CLUSTER)).get(CLUSTER_VERSION_KEY)
     if stored is not None and Version.parse(stored.decode()) >= FIRST_WITH_STORAGE_VERSION:
@@ -201,7 +201,7 @@ def _membership(
 
 @contextmanager
 def _open_lmdb_database(source: Layout, path: Path, member: StoppedMember) -> Iterator[Backend]:
-    """Open the member's LMDB database, or a newer snapshot that it received but has not installed yet."""
+    """Open the member's LMDB database, or a newer snapshot that the member received but has not installed."""
     received = ReceivedDatabases(source.snap_dir).path(member.snapshot_index)
     with open_lmdb(path) as backend:
         if backend.consistent_index >= member.snapshot_index or not received.is_file():
@@ -227,7 +227,7 @@ def _v2_dump(backend: Backend, members: ClusterState, target_version: Version) -
 
 
 def _limit_cluster_version(members: ClusterState, target_version: Version) -> ClusterState:
-    """Cap the cluster version at the target version, because a server refuses to start with a newer one."""
+    """Cap the cluster version at `target_version`. A server won't start if the cluster version is newer."""
     version = members.version
     return (
         members if version is None or version <= target_version else replace(members, version=target_version)

@@ -36,7 +36,7 @@ class LiveKeys:
         if self._sorter is None:
             return sum(self._is_live.values())
         self._write_part()
-        # After sorting, the rows of each key are adjacent, and the newest comes last.
+        # After sorting, the rows for each key are adjacent, with the newest row last.
         rows = chain(chain.from_iterable(self._sorter.pieces()), [b""])
         return sum(row[-1] for row, after in pairwise(rows) if row[:DIGEST_BYTES] != after[:DIGEST_BYTES])
 

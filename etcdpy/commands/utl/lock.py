@@ -24,7 +24,7 @@ RETRY_S: Final = 0.05
 
 @contextmanager
 def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[None]:
-    """Take the lock that a running member holds: the database file for etcd, a lock file for etcdpy.
+    """Take the lock that a running member holds. etcd locks the database file; etcdpy uses a lock file.
 
     Args:
         timeout_s: how long to wait for a running member to stop; 0 waits indefinitely.
@@ -42,7 +42,7 @@ def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[None]:
 
 @contextmanager
 def lock_database(database: Path, timeout_s: float) -> Iterator[None]:
-    """Lock a database file inside or outside a data directory. Raises CommandError."""
+    """Lock a database file, whether or not it is in a data directory. Raises CommandError."""
     path = database.parent.parent / LOCK_FILE_NAME if is_lmdb(database) else database
     if not path.is_file():  # nothing to lock: a copy, a pipe, or a directory that no member has used
         yield

@@ -1,11 +1,11 @@
 """The command `migrate`: sets the storage version in the database of a stopped etcd or etcdpy member.
 
-The schemas of etcd's versions differ in one row, `meta/storageVersion`, which a database of etcd 3.5 does not
-have. A downgrade is refused if the log has entries after the last raft snapshot that the older version cannot
-read. `--force` skips this check.
+etcd's schema versions differ only in the row `meta/storageVersion`, which etcd 3.5 databases lack. A
+downgrade is refused if the older version cannot read every log entry after the last Raft snapshot. `--force`
+skips this check.
 
 A running etcdpy member derives its storage version from the cluster version, so the value set here is
-overwritten at its next start.
+overwritten when the member next starts.
 """
 
 from __future__ import annotations
@@ -118,11 +118,11 @@ def _check_log(layout: Layout, target: Version) -> None:
 
 
 def _needed_version(entry: WireEntry) -> Version:
-    """Return the oldest version that can read an entry. Only `downgrade_version_test` needs more than 3.5."""
+    """Return the oldest version that can read an entry. This is 3.5 except for `downgrade_version_test`."""
     if EntryType(entry.Type) is EntryType.NORMAL:
         try:
             request = InternalRaftRequest.FromString(entry.Data)
-        except DecodeError:  # a request of etcd 2, which is encoded differently
+        except DecodeError:  # an etcd 2 request, which is encoded differently
             return OLDEST
         if request.HasField("downgrade_version_test"):
             return Version.parse(request.downgrade_version_test.ver)

@@ -65,7 +65,7 @@ def log_info(message: str, **fields: object) -> None:
 
 
 def log_warning(message: str, **fields: object) -> None:
-    """Write a log line of level `warn`."""
+    """Write a log line at level `warn`."""
     _log("warn", message, fields)
 
 

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 
 def status(arguments: Sequence[str], options: Options) -> None:
-    """Verify a snapshot or the database of a stopped member, and print its hash, revision and size."""
+    """Verify a snapshot or a stopped member's database, and print its hash, revision and size."""
     check_argument_count(arguments, 1, "snapshot status requires exactly one argument")
     path = Path(arguments[0])
     require_exists(path)
@@ -60,7 +60,7 @@ def status(arguments: Sequence[str], options: Options) -> None:
 
 
 def _read_status(path: Path) -> bolt.Status:
-    """Return a file's status. For an etcdpy database, all fields but the size match a snapshot of it."""
+    """Return a file's status. An etcdpy database has the same status as its snapshot, except for the size."""
     try:
         with open_backup(path) as contents, closing(LiveKeys()) as keys:
             return bolt.summarize(contents.buckets, contents.size_bytes, keys)
@@ -103,7 +103,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
 
 
 def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
-    """Return the new cluster and the directories that the flags of a restore describe."""
+    """Return the new cluster and the member's directories, as specified by the restore flags."""
     advertised = parse_urls(options.text("initial-advertise-peer-urls").split(","))
     urls_by_name = parse_initial_cluster(options.text("initial-cluster"))
     name = options.text("name")
@@ -127,7 +127,7 @@ def write_member(
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
     identity_rows: Iterable[tuple[bytes, bytes]] = (),
 ) -> None:
-    """Write the database and the log of the local member of a new cluster. See `write_database`."""
+    """Write the local member's database and log for a new cluster. See `write_database`."""
     members = {member.id: member for member in cluster.members}
     head = Snapshot(
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))

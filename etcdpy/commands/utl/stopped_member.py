@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class StoppedMember:
-    """The state of a stopped member outside its database."""
+    """The part of a stopped member's state that is stored outside its database."""
 
     identity: Identity
     snapshot: WireSnapshot | None
@@ -52,7 +52,7 @@ class StoppedMember:
         return 0 if self.snapshot is None else self.snapshot.metadata.index
 
     def term_at(self, index: int, stored_term: int) -> int:
-        """Return the term of the entry at `index`. If the log does not contain it, return `stored_term`."""
+        """Return the term of the entry at `index`, or `stored_term` if that entry is not in the log."""
         if self.snapshot is not None and index == self.snapshot_index:
             return int(self.snapshot.metadata.term)
         for entry in self.entries:
@@ -65,11 +65,10 @@ class StoppedMember:
         return [(entry.Index, entry.SerializeToString()) for entry in self.entries if entry.Index > index]
 
     def hard_state_at(self, index: int) -> HardState:
-        """Return the hard state for a database at `index`.
+        """Return the hard state for a database at `index`. Raises CommandError if the log ends earlier.
 
-        The commit index in the log may be older than the database. Entries are applied only after they are
-        committed, so the result's commit index is at least `index`. Raises CommandError if the log ends
-        before `index`.
+        The commit index in the log may lag behind the database. Entries are applied only after they are
+        committed, so the returned commit index is at least `index`.
         """
         last = self.entries[-1].Index if self.entries else self.snapshot_index
         if index > last:

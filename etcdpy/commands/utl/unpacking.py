@@ -46,7 +46,7 @@ TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
 TAR_BLOCK_BYTES: Final = 512
 TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` reads long names and pax attributes in one piece
 PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
-# Free space that unpacking leaves on the volume: this many bytes or this fraction, whichever is smaller.
+# Unpacking must leave this many bytes or this fraction of the volume free, whichever is smaller.
 KEPT_BYTES, KEPT_SHARE = 256 << 20, 0.05
 # Error messages of the external decompressors that indicate truncated input.
 EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly", "unfinished stream")
@@ -54,7 +54,7 @@ EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly"
 
 @dataclass(frozen=True, slots=True)
 class Compression:
-    """A compression format. One of `modules` reads it; the fallback is the external program `name`."""
+    """A compression format. It is read with one of `modules`, falling back to the external program `name`."""
 
     name: str
     magics: tuple[bytes, ...]
@@ -79,7 +79,7 @@ COMPRESSIONS: Final = (
 
 
 def is_packed(head: bytes) -> bool:
-    """Return whether a file that begins with these bytes is compressed or an archive."""
+    """Return whether a file that begins with `head` is a compressed file or an archive."""
     return _compression_of(head) is not None or head.startswith(ZIP_MAGICS) or _is_tar(head)
 
 
@@ -127,7 +127,7 @@ class _Unpacker:
         return content
 
     def store(self, stream: IO[bytes], source: IO[bytes] | None = None) -> IO[bytes]:
-        """Copy a stream to a temporary file. Progress follows the offset in `source`, the stream's input."""
+        """Copy a stream to a temporary file. If `source` is given, its read offset measures the progress."""
         progress = Progress("Reading")
         if source is not None:
             position = partial(os.lseek, source.fileno(), 0, os.SEEK_CUR)
@@ -148,7 +148,7 @@ class _Unpacker:
         return target
 
     def _check_start(self, block: bytes) -> None:
-        """Reject non-database content at its first block, because a small file can expand to any size."""
+        """Reject non-database content after the first block, because a small file can expand to any size."""
         head = block[:HEAD_BYTES]
         # bbolt falls back to its second meta page if the first is damaged, so try each page size.
         is_bbolt = any(bolt.is_database(block[start : start + HEAD_BYTES]) for start in PAGE_STARTS)
@@ -183,7 +183,7 @@ class _Unpacker:
                     raise CommandError(f"cannot read {self.name}: unpack it first ({error})") from error
 
     def _extract(self, source: IO[bytes], files: dict[str, Opener]) -> IO[bytes]:
-        """Extract the database from an archive or, if there is none, the one file that may contain it."""
+        """Extract the database from an archive. Failing that, extract the one file that may contain it."""
         heads = {}
         for name, open_file in files.items():
             with _opened(open_file) as stream:
@@ -231,7 +231,7 @@ class _Unpacker:
 
 
 class _TarFile:
-    """A file wrapper that caps read sizes, because `tarfile` would load a header of any declared size."""
+    """A file wrapper that caps read sizes. Otherwise `tarfile` would load a header of any declared size."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -244,7 +244,7 @@ class _TarFile:
 
 
 def _check_room(file: IO[bytes], size: int) -> None:
-    """Raise OSError if a write would leave too little space on the volume of a file."""
+    """Raise OSError if writing `size` bytes would leave too little free space on the file's volume."""
     volume = os.fstatvfs(file.fileno())
     kept = min(KEPT_BYTES, KEPT_SHARE * volume.f_blocks * volume.f_frsize)
     if volume.f_blocks and volume.f_bavail * volume.f_frsize - size < kept:

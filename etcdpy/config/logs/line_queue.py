@@ -63,7 +63,7 @@ class LineQueue:
             self._changed.notify_all()
 
     def flush(self, timeout_s: float = FLUSH_S_MAX) -> None:
-        """Wait until all lines are written. After a timeout, return immediately until that write ends."""
+        """Wait until all lines are written. After a timeout, flushing is a no-op until that write ends."""
         with self._changed:
             if not self._is_stuck:
                 self._is_stuck = not self._changed.wait_for(
@@ -118,7 +118,7 @@ def stream_queue(descriptor: int) -> LineQueue:
 
 
 def dropped_lines() -> int:
-    """Return how many lines the open outputs of this process have lost."""
+    """Return the total number of lines dropped by this process's open outputs."""
     return sum(queue.dropped_lines for queue in tuple(_open_queues))
 
 
@@ -142,9 +142,9 @@ class _QueuedText(io.TextIOBase):
 
 
 def queue_standard_error() -> None:
-    """Route Python's own `sys.stderr` output, such as tracebacks, through the queue, unless redirected."""
+    """Route Python's `sys.stderr` output, such as tracebacks, through the queue. Skip a redirected stream."""
     if sys.stderr is sys.__stderr__:
-        stream_queue(2)  # start the thread now; that is impossible during interpreter shutdown
+        stream_queue(2)  # start the thread now, because threads cannot start during interpreter shutdown
         sys.stderr = _QueuedText()
 
 

@@ -78,7 +78,7 @@ class Logger:
         return cls(Level.FATAL, ())
 
     def named(self, name: str) -> Logger:
-        """Return a logger whose lines have a name (`"logger":"raft"`)."""
+        """Return a logger that tags its lines with a name (`"logger":"raft"`)."""
         joined = f"{self._name}.{name}" if self._name else name
         return Logger(self.level, self._sinks, console=self._console, name=joined, bound=self._bound)
 
@@ -218,7 +218,7 @@ _module_text: dict[CodeType, str] = {}
 
 
 def find_caller(depth: int) -> str:
-    """Return the call site, as `package/module.py:line`, `depth` frames above this function's caller."""
+    """Return the call site that is `depth` frames above our caller, as `package/module.py:line`."""
     frame = sys._getframe(depth + 1)
     code = frame.f_code
     module = _module_text.get(code)
@@ -229,7 +229,7 @@ def find_caller(depth: int) -> str:
 
 
 def stack_of(fields: dict[str, object]) -> str | None:
-    """Return the stack trace of the first exception among the fields, None if there is none."""
+    """Return the stack trace of the first exception among the fields, or None if there is none."""
     for value in fields.values():
         if isinstance(value, BaseException) and value.__traceback__ is not None:
             return "".join(traceback.format_tb(value.__traceback__)).rstrip()

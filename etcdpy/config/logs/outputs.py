@@ -49,7 +49,7 @@ class Output(Sink, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """The rotation settings. For age and number of backups, 0 means unlimited."""
+    """The rotation settings. A maximum age or backup count of 0 means unlimited."""
 
     size_megabytes: int = ROTATED_MEGABYTES_DEFAULT
     age_days_max: int = 0

@@ -1,4 +1,4 @@
-"""Reads the rollback target from a backup archive, after verifying that the archive is this cluster's."""
+"""Reads the rollback target from a backup archive, after verifying that it belongs to this cluster."""
 
 from __future__ import annotations
 
@@ -76,8 +76,8 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
 def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
     """Return the timeline that contains `moment`.
 
-    If the cluster is ahead of the archive, wait up to `UPLOAD_WAIT_S` until the archive contains `moment` and
-    ends at a revision that the cluster has not compacted, so that the two can be compared.
+    If the cluster is ahead of the archive, wait up to `UPLOAD_WAIT_S` for the archive to catch up. It needs
+    to contain `moment`, and to end at a revision that the cluster still has, so that the two can be compared.
     """
     current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
@@ -99,7 +99,7 @@ def _find_moment(history: History, archive: Archive, timeline_id: str, moment: M
 
 
 def _choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
-    """Return the timeline `timeline_id` or, if that is empty, the only one that matches the cluster."""
+    """Return the timeline `timeline_id`. Without an id, return the only timeline that fits the cluster."""
     candidates = [one for one in catalog.timelines if not one.is_empty]
     if timeline_id or not candidates:
         candidates = [catalog.choose_timeline(timeline_id or None)]
@@ -127,7 +127,7 @@ def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool
     end = timeline.newest()
     if end is None or end.revision == target:
         return False
-    # Later files may be unreadable or encrypted for another key. The target does not depend on them.
+    # Ignore later files that are unreadable or encrypted with another key. The target does not need them.
     with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment()) as replay:
         return check_keys(history, partial(_read, replay.store), replay.revision)
     return False

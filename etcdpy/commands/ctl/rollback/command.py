@@ -152,7 +152,7 @@ def _ask() -> None:
 
 
 def _write(writer: PlanWriter, watch: PlanWatch, report: RollbackReport, transactions: int) -> None:
-    """Apply the plan and print the result. Raises CommandError, which usually includes the resume command."""
+    """Apply the plan and print the result. Raises CommandError, usually with a command for resuming."""
     failure: CommandError | None = None
     rest = f"The rollback is incomplete. Continue with:\n  {report.command}"
     pending = _count_pending(watch, report)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.proto.kv_pb2 import KeyValue
 
-# Limits of the sample from the start of the keyspace that is compared in addition to the selected keys.
+# Besides the selected keys, a sample from the start of the keyspace is compared. These limit its size.
 SAMPLE_KEYS: Final = 10_000
 SAMPLE_BYTES: Final = 32 << 20
 ALL_KEYS: Final = Selection(b"", is_prefix=True)
@@ -43,7 +43,8 @@ def check_position(history: History, timeline: TimelineCatalog) -> None:
     with suppress(PermissionDenied):  # some etcd releases restrict Status to root
         status = history.client.try_call(rpcs.STATUS, pb.StatusRequest())
         index, revision = max(status.raftIndex, status.raftAppliedIndex), status.header.revision
-        # Every revision needs at least one Raft entry. A restore resets the index and may bump the revision.
+        # Every revision needs at least one Raft entry, so too few entries point to a restore, which resets
+        # the index and may bump the revision.
         if revision >= end.revision and index - end.index < revision - end.revision:
             raise OtherHistory(
                 f"it has revision {end.revision} at raft index {end.index}, "
@@ -84,10 +85,9 @@ def _compare_all(history: History, read: Read, revision: int, later: int) -> boo
 
 
 def _compare(key: bytes, archived: KeyValue | None, live: KeyValue | None, revision: int, later: int) -> bool:
-    """Check that a key's state in the cluster at `later` can follow from its archived state at `revision`.
+    """Check that a key's live state at `later` is consistent with its archived state at `revision`.
 
-    Return True if so, and False if the cluster's state is inconclusive. Raise OtherHistory on a
-    contradiction.
+    Return True if it is, and False if the live state is inconclusive. Raise OtherHistory if the two conflict.
     """
     if later == revision or (live is not None and live.mod_revision <= revision):
         is_possible = archived == live

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.range_pages import Read
     from etcdpy.proto.kv_pb2 import KeyValue
 
-# Keys per page. The limit bounds the response size when large values follow small ones.
+# Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
 
 

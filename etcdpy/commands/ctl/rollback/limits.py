@@ -51,7 +51,7 @@ class Limits:
 
 
 def exceeds_limit(error: EtcdError) -> bool:
-    """Return whether a request was refused for its size or for its number of operations."""
+    """Return whether a request was rejected for being too large or having too many operations."""
     return any(text in error.text for text in (_TOO_MANY, *_TOO_LARGE))
 
 
@@ -69,8 +69,8 @@ def find_limits(history: History, plan: Plan) -> Limits:
         return not _fits(history, pb.TxnRequest(compare=[_never(key)] * operations))
 
     def is_too_large(size: int) -> bool:
-        # The server checks the size only of requests with a write. Use a delete: a put could raise the
-        # NOSPACE alarm.
+        # The server checks a request's size only if it contains a write. Use a delete, because a put could
+        # raise the NOSPACE alarm.
         padding = pb.Compare(key=key, target=pb.Compare.VALUE, value=bytes(max(size - 3 * len(key), 0)))
         return not _fits(history, pb.TxnRequest(compare=[_never(key), padding], success=[_deletion(key)]))
 
@@ -88,7 +88,7 @@ def find_limits(history: History, plan: Plan) -> Limits:
 
 
 def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | None:
-    """Return a pending key that the user lacks permission to write, or None. Raises EtcdError."""
+    """Return a pending key that the user is not allowed to write, or None. Raises EtcdError."""
 
     def may_write(keys: list[bytes], end: bytes = b"") -> bool:
         request = pb.TxnRequest(compare=[_never(keys[0])], success=[_deletion(key, end) for key in keys])

@@ -60,7 +60,7 @@ class Change(NamedTuple):
 
 
 class Plan:
-    """The sorted keys that differ between target and baseline. Not thread-safe. Raises sqlite3.Error."""
+    """The keys that differ between target and baseline. Not thread-safe. Methods may raise sqlite3.Error."""
 
     def __init__(self) -> None:
         self._database = sqlite3.connect("", check_same_thread=False)
@@ -71,7 +71,7 @@ class Plan:
         self._database.close()
 
     def add(self, key: bytes, then: KeyValue | None, now: KeyValue | None) -> None:
-        """Add a key if its target state (`then`) and baseline state (`now`) differ. Add keys in order."""
+        """Add a key if its target (`then`) and baseline (`now`) states differ. Keys must arrive sorted."""
         state = KeyState.PENDING
         if (then is not None and then.lease) or (now is not None and now.lease):
             action, state, then = WriteKind.NONE, KeyState.LEASED, None

@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.rollback.plan import Change, Plan
     from etcdpy.proto.kv_pb2 import Event
 
-# Interval between progress requests. They are repeated because a server ignores them while the watch lags.
+# Interval between progress requests. We repeat them because the server ignores them while the watch lags.
 PROGRESS_INTERVAL_S: Final = 0.1
-# How long to wait for events after a progress notification, which can overtake them before etcd 3.5.13. etcd
-# sends a lagging watch its events every 100 ms.
+# How long to wait for more events after a progress notification. Before etcd 3.5.13, the notification can
+# overtake events. etcd sends events to a lagging watch every 100 ms.
 OVERTAKEN_S: Final = 0.3
-# Minimum timeout for a stalled watch: long enough for keepalive to replace a connection to a frozen member.
+# Minimum wait before a watch counts as stalled. This gives keepalive time to disconnect from a frozen member.
 SILENCE_S_MIN: Final = 30.0
 
 
@@ -51,13 +51,13 @@ class Attempt:
         pair = event.kv
         if (mod_revision := self._mod_revisions.get(pair.key)) is not None:
             is_first = self.first_writes.setdefault(pair.key, pair.mod_revision) == pair.mod_revision
-            # After an earlier write, our comparison can succeed only if the key was absent at the baseline
-            # and has been deleted again.
+            # If the key was already written after the baseline, our comparison can succeed only if the key
+            # was absent at the baseline and has since been deleted again.
             if is_restored and (is_first if mod_revision else pair.version == 1):
                 self._matches[pair.mod_revision] += 1
 
     def find_revision(self) -> int:
-        """Return the first revision that has all writes of this transaction, or 0."""
+        """Return the first revision that contains all of this transaction's writes, or 0 if there is none."""
         return next((one for one, count in self._matches.items() if count == len(self._mod_revisions)), 0)
 
 
@@ -98,7 +98,7 @@ class PlanWatch:
         self._watcher.join()
 
     def wait_for(self, is_recorded: Callable[[], object]) -> None:
-        """Wait for an event that is known to exist. Raises EtcdError, or the error that ended the watch."""
+        """Wait for the watch to record an expected event. Raises EtcdError or whatever ended the watch."""
         silence_s, started = max(self._client.command_timeout, SILENCE_S_MIN), time.monotonic()
         with self.lock:
             while not is_recorded():
@@ -111,8 +111,8 @@ class PlanWatch:
     def catch_up(self) -> None:
         """Wait until all writes up to the current revision are recorded (best effort). Raises EtcdError.
 
-        etcd's gRPC proxy sends no progress notifications, so writes can be missed. `PlanWriter` corrects for
-        them.
+        etcd's gRPC proxy sends no progress notifications, so this can return before every write is recorded.
+        `PlanWriter` handles that case.
         """
         current, started = self._history.header().revision, time.monotonic()
         with self.lock:

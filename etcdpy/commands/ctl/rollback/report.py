@@ -52,7 +52,7 @@ class RollbackReport:
         return self.printer.format == "json"
 
     def say(self, text: str) -> None:
-        """Write human-readable text, to standard error if standard output is reserved for JSON."""
+        """Write human-readable text. It goes to standard error if standard output is reserved for JSON."""
         if self.is_json:
             sys.stderr.write(text)
             sys.stderr.flush()

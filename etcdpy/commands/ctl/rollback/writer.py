@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.rollback.plan import Plan
     from etcdpy.commands.ctl.rollback.plan_watch import PlanWatch
 
-# Maximum number of consecutive failures. The total backoff is longer than a leader election.
+# Maximum number of consecutive failures. Together, the pauses between them outlast a leader election.
 FAILURES_MAX: Final = 8
 
 
@@ -48,7 +48,7 @@ class PlanWriter:
         self._failures = 0
 
     def write_next(self) -> int | None:
-        """Send one transaction. Return the number of keys written, or None at the end. Raises EtcdError."""
+        """Send one transaction. Return how many keys it wrote, or None if none are left. Raises EtcdError."""
         with self._watch.lock:
             changes = self._next_changes()
             attempt = Attempt(changes)
@@ -90,7 +90,7 @@ class PlanWriter:
                 self._plan.set_state(changes[0].id, KeyState.TOO_LARGE)
 
     def settle_lost_responses(self) -> None:
-        """Settle each unanswered transaction whose writes the watch has reported. Keep tracking the rest."""
+        """Finalize any unanswered transactions whose writes the watch has seen. Keep tracking the others."""
         with self._watch.lock:
             found = [(attempt, attempt.find_revision()) for attempt in self._watch.attempts]
         for attempt, revision in found:
@@ -101,7 +101,8 @@ class PlanWriter:
     def _settle(self, attempt: Attempt, revision: int) -> None:
         """Record an applied transaction, and delete any keys that it should not have created.
 
-        Such a key was created and deleted just before the transaction, too late for the watch to report it.
+        This happens if another client creates and deletes a key just before the transaction, and the watch
+        reports it too late.
         """
         self.revisions.add(revision)
         self._watch.wait_for(lambda: self._watch.revision >= revision)
@@ -125,7 +126,7 @@ class PlanWriter:
             self._watch.attempts.remove(attempt)
 
     def _retry(self, work: Callable[[], None]) -> None:
-        """Repeat `work`. Unlike the client's retries, all steps of a rollback share one limit of failures."""
+        """Retry `work` on errors. Unlike client retries, the failure limit spans the whole rollback."""
         while True:
             try:
                 work()

@@ -138,7 +138,7 @@ class ClientWatches:
             self.call.resume_reading()
 
     def report(self, watcher: ClientWatch) -> None:
-        """Record that a watch has reported progress or ended. Answer the progress request once all have."""
+        """Record that a watch has reported progress or ended. After the last watch, reply to the client."""
         if watcher in self._unreported:
             self._unreported.remove(watcher)
             if not self._unreported and self._watchers:
@@ -150,7 +150,7 @@ class ClientWatches:
         self._slow.append(watcher)
 
     def has_memory(self, fields: list[bytes]) -> bool:
-        """Return whether the events fit in the memory budget. If not, resume delivery when they do."""
+        """Return whether the events fit in the memory budget. If they don't, retry when memory frees up."""
         call = self.call
         size = call.memory_of(sum(map(len, fields)), max(fields, key=len))
         has_waited, self._has_waited = self._has_waited, False
@@ -202,14 +202,14 @@ class ClientWatch:
         self._unwanted = frozenset(UNWANTED_TYPES[one] for one in request.filters if one in UNWANTED_TYPES)
 
     def created(self, header: pb.ResponseHeader) -> None:
-        """Send the `created` response, unless the watch is only resuming on a new cluster watch."""
+        """Send the `created` response, unless this is an existing watch resuming on a new cluster watch."""
         if not self.is_open:
             self.is_open = True
             self.header = header
             self._watches.created(self)
 
     def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
-        """Send events to the client. If it is slow or memory is low, pause the watch and return False."""
+        """Send events. If the client is slow or memory is low, pause the watch and return False."""
         call = self._watches.call
         if call.pending_bytes > PENDING_BYTES_MAX:
             self._watches.pause(self)

@@ -52,13 +52,13 @@ class ClusterClient(AsyncClient):
         return stream
 
     def note(self, header: pb.ResponseHeader) -> None:
-        """Remember the header of a response if it is the newest."""
+        """Remember a response header if it is the newest seen so far."""
         if header.revision >= self.header.revision:
             self.header = header
 
     @property
     def has_lost_leader(self) -> bool:
-        """Whether a watch stream cannot reconnect to any member. Members without a leader reject watches."""
+        """Whether a watch stream is failing to reconnect, which happens when the members have no leader."""
         streams = self._watch_streams.values()
         return any(stream.is_needed() and stream.last_error is not None for stream in streams)
 

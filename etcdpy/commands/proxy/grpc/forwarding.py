@@ -1,7 +1,7 @@
 """Forwards client RPCs to the cluster and relays the responses.
 
-An RPC is retried on another member under the rules of `etcdpy.client`: only if it cannot have taken effect,
-or if it is idempotent. Errors keep their status code and message.
+Retries follow the rules of `etcdpy.client`: an RPC is retried on another member only if it is idempotent or
+cannot have taken effect. Errors keep their status code and message.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ WITHOUT_TIMEOUT: Final = frozenset(
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
 # Reading from a keepalive stream pauses when this many lease renewals are queued.
 QUEUED_RENEWALS_MAX: Final = 100
-# A response from the cluster is held in memory three times: received, parsed and re-serialized. This memory
-# is reserved before the response size is known.
+# The proxy holds three copies of each response: as received, parsed and re-serialized. Memory for them has to
+# be reserved before the response size is known.
 COPIES: Final = 3
 LIST_BYTES: Final = 16 * READ_BYTES
 VALUE_BYTES: Final = READ_BYTES
@@ -51,7 +51,7 @@ class Forwarding:
     """The handlers for the RPCs that are forwarded to the cluster.
 
     Args:
-        is_ordered: a serializable read never returns an older revision than an earlier read.
+        is_ordered: if true, a serializable read never returns an older revision than an earlier read did.
     """
 
     def __init__(self, cluster: ClusterClient, namespace: Namespace, *, is_ordered: bool) -> None:
@@ -220,7 +220,7 @@ class Forwarding:
                 call.resume_reading()
             request = decode_request(rpc.request, data)
             self._namespace.enter(request)
-            # Retries are safe: the client counts the TTL from its own request, which precedes every attempt.
+            # Retrying is safe, because the client measures the TTL from when it sent the original request.
             response = await caller.call(rpc, request, timeout=TIMEOUT_S, repeatable=True)
             call.send(response.SerializeToString())
         call.finish()

@@ -58,7 +58,7 @@ class ProxyRegistration:
             await asyncio.sleep(RETRY_S)
 
     async def list_members(self, call: Call, client: AsyncClient) -> None:
-        """Respond with the registered proxies, or with this one if there are none."""
+        """Respond with the registered proxies, or with just this proxy if none are registered."""
         found = await client.get(keys_with_prefix(self.prefix)) if self.prefix else ()
         entries = [json.loads(one.value) for one in found]
         members = [

@@ -21,7 +21,7 @@ class Namespace(namespace.Namespace):
     def enter(self, request: Message) -> None:
         """Add the prefix to all keys in a request, and discard its unknown protobuf fields.
 
-        Unknown fields might contain keys that the cluster understands, and those would escape the namespace.
+        A field that only the cluster understands could contain a key, which would then escape the namespace.
         """
         discard_unknown_fields(request)
         super().enter(request)

@@ -47,7 +47,7 @@ class ReadCache:
         return response
 
     def add(self, request: Hashable, response: bytes, writes: int) -> None:
-        """Cache a response unless a write raced with the read. `writes` is the count before the read."""
+        """Cache a response unless a write raced with the read. `writes` is `self.writes` before the read."""
         if writes != self.writes:
             return
         self._remove(request)

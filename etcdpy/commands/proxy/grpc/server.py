@@ -128,7 +128,7 @@ class Proxy:
 
     @property
     def urls(self) -> list[str]:
-        """Where clients can connect."""
+        """The URLs that clients can connect to."""
         return self._listeners.urls
 
     # Methods.

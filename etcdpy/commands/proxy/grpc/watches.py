@@ -1,8 +1,8 @@
 """Coalesces watches on the same range, so that one cluster watch serves any number of clients.
 
 Each new client watch first gets its own cluster watch, created with the client's token, so that the cluster
-checks the permission and the start revision. Once this watch has caught up with another cluster watch on the
-same range, the client moves to that one and its own is cancelled.
+checks the permission and the start revision. Once that watch catches up with another cluster watch on the
+same range, the client switches to the shared watch and the original watch is cancelled.
 
 A client leaves a shared watch if it reads too slowly or if the shared watch ends. It then starts over with
 its own cluster watch, from the first revision that it has not received.
@@ -46,7 +46,7 @@ class Watcher(Protocol):
         """Called when the cluster has created the watch."""
 
     def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
-        """Send events to the client. Return False if it is too slow to stay on the shared watch."""
+        """Send events to the client. Return False if the client is too slow to stay on the shared watch."""
         ...
 
     def progress(self, header: pb.ResponseHeader) -> None:
@@ -65,7 +65,7 @@ class EncodedEvents:
         self._encoded: dict[tuple[int, bool, frozenset[int]], list[bytes]] = {}
 
     def fields(self, from_revision: int, *, prev_kv: bool, unwanted: frozenset[int]) -> list[bytes]:
-        """Return events since `from_revision`, minus `unwanted` types, as encoded WatchResponse fields."""
+        """Return the encoded WatchResponse events from `from_revision` onward, excluding `unwanted` types."""
         kind = (max(from_revision, self._events[0].kv.mod_revision), prev_kv, unwanted)
         found = self._encoded.get(kind)
         if found is None:
@@ -209,7 +209,7 @@ class JoinedWatches:
     def ended(self, watch: ClusterWatch, error: EtcdError) -> None:
         """Handle the end of a cluster watch.
 
-        If the watch was shared, each client retries on its own, because the error may apply to only one.
+        If the watch was shared, each client retries separately, because the error may affect only one client.
         """
         self._forget(watch)
         watchers, watch.watchers = watch.watchers, {}

@@ -1,7 +1,7 @@
 """The commands of `etcdpyutl backup`, which read the archive of a continuous backup.
 
 inspection      `backup list` and `backup verify`
-restore         `backup restore`: a new member's data directory by point-in-time recovery
+restore         `backup restore`: point-in-time recovery into a new member's data directory
 export          `backup export`: a point-in-time snapshot file
 outcome         the contents and the report of a replay, for `restore` and `export`
 flags           the archive, the recovery target and the output format

@@ -36,7 +36,7 @@ def export(arguments: Sequence[str], options: Options) -> None:
         outcome = describe_replay(catalog, replay, left_out if has_v2 else [])
         revision = safe_revision(catalog)
         bump = bump_to(replay, revision)
-        # Use a new cluster token: the old one would give the restored cluster the old cluster's id.
+        # Use a new cluster token. With the old token, the restored cluster would get the old cluster's id.
         token = f"{timeline.id}-{replay.index}-{revision}"
         _publish(_write_snapshot(replay, target), target)
     path = os.path.join(".", target) if str(target)[0] == "-" else str(target)
@@ -71,12 +71,13 @@ def _write_snapshot(replay: Replay, target: Path) -> Path:
 
 
 def _publish(written: Path, target: Path) -> None:
-    """Publish the file as `target`. Use a hard link, which unlike a rename fails if `target` exists."""
+    """Publish the file as `target`. Use a hard link, because a rename would overwrite an existing file."""
     try:
         os.link(written, target)
     except OSError as error:
         _require_absent(target)
-        if error.errno not in (errno.EPERM, *UNSUPPORTED):  # these errors mean no hard link support
+        # These errors mean that hard links are unsupported.
+        if error.errno not in (errno.EPERM, *UNSUPPORTED):
             raise
         written.rename(target)
     sync_name(target)

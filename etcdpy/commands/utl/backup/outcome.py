@@ -47,19 +47,19 @@ def recipients_of(replay: Replay) -> tuple[str, ...]:
 
 
 def safe_revision(catalog: Catalog) -> int:
-    """Return a revision higher than any that clients can have seen in any timeline."""
+    """Return a revision higher than any that a client could have seen in any timeline."""
     return catalog.highest_revision() + REVISION_MARGIN
 
 
 def bump_to(replay: Replay, revision: int) -> int:
-    """Return the `--bump-revision` that makes a restore start at `revision`, relative to the last record."""
+    """Return the `--bump-revision` value that raises the last record's revision to `revision`."""
     last = replay.state.backend.last(Bucket.KEY)
     return revision - (0 if last is None else main_of(last[0]))
 
 
 @contextmanager
 def contents_of(replay: Replay) -> Iterator[Contents]:
-    """Clear the NOSPACE alarms, which applied to the old members, and yield the buckets of a snapshot."""
+    """Yield the buckets for a snapshot, after clearing the old members' NOSPACE alarms."""
     backend, alarms = replay.state.backend, replay.state.alarms
     for alarm in alarms.list(NOSPACE):
         alarms.deactivate(alarm.memberID, NOSPACE)
@@ -75,7 +75,7 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     changes, warnings = _compare_accounts(replay)
     warnings += [*_warnings(catalog, replay), *extra_warnings]
     mark, time = replay.mark, time_text(replay.mark.time_ns)
-    # The time may be late: a timestamp marker is written after a batch of entries, or during catch-up.
+    # The time may be later than the write: markers are written after a batch of entries or during catch-up.
     is_approximate = mark.is_approximate or mark.index != replay.index
     is_approximate |= replay.timeline.is_time_uncertain(mark.time_ns, mark.index)
     fields: dict[str, object] = {

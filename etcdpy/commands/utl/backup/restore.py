@@ -52,7 +52,7 @@ EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
 def restore(arguments: Sequence[str], options: Options) -> None:
     """Restore one member's data directory.
 
-    For a multi-member cluster without all `EXPLICIT_FLAGS`, only print the command to run for each member.
+    A multi-member cluster needs all `EXPLICIT_FLAGS`. If any is missing, just print each member's command.
     """
     url, moment = arguments[0], read_moment(options)
     is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) <= 1
@@ -120,7 +120,7 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
 
 
 def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iterable[TimelineCatalog]) -> int:
-    """Return the new cluster's first revision. Raises CommandError if a timeline in `below` reached it."""
+    """Return the new cluster's first revision, which must be higher than any revision in `below`."""
     is_given = "bump-revision" in options.given
     revision = restored + options.number("bump-revision") if is_given else safe_revision(catalog)
     if revision > REVISION_MAX // 2:
@@ -141,7 +141,7 @@ def _check_above(catalog: Catalog, restored: int, revision: int, below: Iterable
 
 
 def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: bool) -> Cluster:
-    """Build the new cluster from the flags, with ids that differ from any cluster that has other data."""
+    """Build the new cluster from the flags. Clusters restored with different data get different ids."""
     own_part = os.urandom(8).hex() if is_alone else f"{replay.timeline.id}-{replay.index}-{revision}"
     token = f"{options.text('initial-cluster-token')}-{own_part}"
     return new_cluster(parse_initial_cluster(options.text("initial-cluster")), token, options.text("name"))
@@ -182,7 +182,7 @@ def _commands(
 
 
 def _path_for(member: str, options: Options, flag: str) -> str:
-    """Return the path in `flag` for `member`, replacing the local member's name in its last component."""
+    """Adapt the path in `flag` for `member` by replacing the local member's name in the last component."""
     path = Path(options.text(flag))
     if not path.name or "name" not in options.given:
         return options.text(flag)
