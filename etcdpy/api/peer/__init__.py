@@ -25,9 +25,9 @@ Files:
     port                      wires the parts together (read this first)
     transport, remote_member  send Raft messages and read streams; `codec` has the stream formats
     listener, headers         serve incoming requests; check their version and ids
-    local_member              what the port needs from the member, and the transfer of snapshots
+    local_member              what the port needs from the member, including snapshot transfer
     calls                     requests for versions, hashes and free space
-    leader_requests           requests to the leader, which `forwarded_calls` queues, batches and retries
-    initial_cluster           finds the cluster at the first start, also by `discovery` or `srv_discovery`
+    leader_requests           requests to the leader, queued, batched and retried by `forwarded_calls`
+    initial_cluster           finds the cluster on first start, using `discovery` or `srv_discovery` if needed
     tls, probing, metrics     peer certificates; round-trip times; `etcd_network_*`
 """

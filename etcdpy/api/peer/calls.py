@@ -1,6 +1,6 @@
-"""HTTP client for requests to other members that are not Raft messages.
+"""HTTP client for everything that is sent to other members, except Raft messages.
 
-`peer.leader_requests` defines the requests to the leader, and which responses are final or cause a retry.
+`peer.leader_requests` defines the requests to the leader, and decides which responses cause a retry.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class PeerCalls(LeaderRequests):
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
     ) -> None:
-        """Request /etcdpy/space from each peer. With `needs_size`, read /metrics of peers that lack it."""
+        """Request /etcdpy/space from each peer. With `needs_size`, fall back to /metrics for the size."""
         self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
     async def _collect(
@@ -132,7 +132,7 @@ class PeerCalls(LeaderRequests):
         fetch: Callable[[MemberRecord], Coroutine[object, object, T | None]],
         done: Callable[[Mapping[int, T | None]], None],
     ) -> None:
-        """Call `fetch` with each other member, and `done` with the results by member id."""
+        """Call `fetch` for each other member, then pass the results to `done`, keyed by member id."""
         members = self._member.state.membership.members
         others = [member for member in members if member.id != self._member.member_id]
         results = await asyncio.gather(*(fetch(member) for member in others))
@@ -203,7 +203,7 @@ async def try_urls(
 async def fetch_version_fields(
     client: HttpClient, urls: tuple[str, ...], headers: Mapping[str, str] | None = None
 ) -> Mapping[str, object] | None:
-    """Request /version from a member's URLs in turn. Return the first JSON object, None if there is none."""
+    """Request /version from each URL in turn. Return the first JSON object received, or None."""
 
     def parse(status: int, body: bytes) -> Mapping[str, object] | None:
         parsed = json.loads(body)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 MESSAGE_BYTES_MAX: Final = 512 * 1024 * 1024
 ENTRIES_MAX: Final = 1 << 20
 
-# Size limit for a link heartbeat. With etcd up to 3.5, which writes even empty fields, one takes 32 bytes.
+# Size limit for a link heartbeat. etcd 3.5 and earlier encode empty fields too, and send 32 bytes.
 LINK_HEARTBEAT_BYTES_MAX: Final = 64
 _HEARTBEAT_TYPE: Final = bytes([0x08, MessageType.HEARTBEAT])
 _LINK_HEARTBEAT: Final = raft_codec.encode_message(Message(MessageType.HEARTBEAT))
@@ -40,7 +40,7 @@ _APP_FULL: Final = b"\x02"
 
 
 def is_link_heartbeat(body: bytes) -> bool:
-    """Return whether an encoded message is a link heartbeat: a heartbeat without sender and receiver."""
+    """Return whether an encoded message is a link heartbeat: a heartbeat with no sender or receiver."""
     if len(body) > LINK_HEARTBEAT_BYTES_MAX or body[:2] != _HEARTBEAT_TYPE:
         return False
     try:
@@ -147,7 +147,7 @@ class MessageDecoder:
         self._input = _Input()
 
     def feed(self, data: bytes) -> Iterator[Message]:
-        """Yield the messages that `data` completes, without link heartbeats.
+        """Add `data` and yield each message that is now complete, skipping link heartbeats.
 
         Raises:
             MalformedStream: the data is invalid.
@@ -173,7 +173,7 @@ class AppDecoder:
         self._entries: list[Entry] = []
 
     def feed(self, data: bytes) -> Iterator[Message]:
-        """Yield the messages that `data` completes, without link heartbeats.
+        """Add `data` and yield each message that is now complete, skipping link heartbeats.
 
         Raises:
             MalformedStream: the data is invalid.
@@ -196,7 +196,7 @@ class AppDecoder:
             yield message
 
     def _take_full(self) -> Message | None:
-        """Return the message of a frame, or None while it is incomplete."""
+        """Decode a frame that holds a full message. Return None if the frame is incomplete."""
         body = self._input.take_field()
         if body is None:
             return None
@@ -206,7 +206,7 @@ class AppDecoder:
         return message
 
     def _take_entries(self) -> Message | None:
-        """Return the append for a frame of entries, or None while it is incomplete."""
+        """Decode a compact frame into an append message. Return None if the frame is incomplete."""
         count = self._count = self._input.take_number() if self._count is None else self._count
         if count is None:
             return None

@@ -48,7 +48,7 @@ class _Unavailable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Registration:
-    """The registration of one member. `created` is the revision of its key, which determines the order."""
+    """One member's registration. Members are ordered by `created`, the create revision of their keys."""
 
     member_id: str
     urls: str
@@ -136,7 +136,7 @@ class Registry:
         return sorted(members, key=lambda member: member.created)
 
     async def register(self, member_id: str, urls: str) -> None:
-        """Write the key of this member."""
+        """Write this member's key to the registry."""
         key = f"{self._prefix}/members/{member_id}".encode()
         request = pb.PutRequest(key=key, value=urls.encode())
         await self._call_until_available("/etcdserverpb.KV/Put", request, pb.PutResponse)

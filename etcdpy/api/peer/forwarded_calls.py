@@ -34,15 +34,15 @@ RENEW = "/leases"
 RETRY_PAUSE_S = 0.05
 # Maximum renewal batches in flight. Further renewals wait, which makes the next batch larger.
 BATCHES_MAX = 4
-# Target throughput of unbatched requests. Multiplied by the shortest round trip, it gives the in-flight
-# limit.
+# Target rate of unbatched requests. The in-flight limit is this rate times the shortest round-trip time.
 REQUESTS_PER_SECOND = 20_000
 REQUESTS_MIN = 32
 REQUESTS_MAX = 1024
-# Concurrent connection attempts are limited to this or a quarter of the in-flight requests, whichever is
-# greater. More TLS handshakes would burden a leader that is already slow.
+# The limit on concurrent connection attempts is this number or a quarter of the in-flight requests, whichever
+# is greater. More TLS handshakes would burden a leader that is already slow.
 DIALS_MIN = 4
-# A request that exceeds the round trip time by this much is blocked, for example on its lease's revocation.
+# A request counts as slow once it takes this much longer than a round trip. For example, it may be waiting
+# for its lease to be revoked.
 SLOW_S = 0.25
 # Statuses that do not show whether the leader supports batches. 0 means no response.
 _TEMPORARY_STATUSES = frozenset({0, 500, 502, 503, 504})
@@ -70,7 +70,7 @@ class LeaderLink(Protocol):
         """Send a request, and call `done` with the parsed response or None. Return a cancel function."""
 
     def spare_connections(self, member_id: int) -> int:
-        """Return the number of idle connections to a member, minus those that are being opened."""
+        """Return the number of idle connections to a member, minus the number still being opened."""
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
         """Run a callback after a delay."""
@@ -110,7 +110,7 @@ class ForwardedCalls:
         self._requests_max = min(REQUESTS_MAX, peer_connections_max() * 3 // 4)
         self._singles: deque[_Single] = deque()
         self._renewals: deque[_Renewal] = deque()
-        # Dictionaries as ordered sets, the oldest attempt first.
+        # These dictionaries serve as ordered sets, with the oldest attempt first.
         self._sent_singles: dict[_Attempt, None] = {}
         self._sent_batches: dict[_Attempt, None] = {}
         self._slow_singles = 0
@@ -190,8 +190,7 @@ class ForwardedCalls:
     def _free_requests(self) -> int:
         """Return how many more unbatched requests may be sent now.
 
-        Each slow request raises the limit by two, so that even many slow ones cannot block the queue for
-        long.
+        Each slow request raises the limit by two, so that slow requests cannot block the queue for long.
         """
         needed = max(REQUESTS_MIN, int(REQUESTS_PER_SECOND * (self._round_trip_s or 0.0)))
         sent = len(self._sent_singles)

@@ -19,7 +19,7 @@ MIN_VERSION = "x-min-cluster-version"
 CLUSTER_ID = "x-etcd-cluster-id"
 PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
-# Header of a snapshot request with `Database.records_page` in hexadecimal. etcd and earlier releases ignore
+# Carries `Database.records_page` (hexadecimal) in snapshot requests. etcd and older etcdpy releases ignore
 # it.
 RECORDS_PAGE = "x-etcdpy-records-page"
 # Header with the sender's history id in hexadecimal, if it has one (see `server.history`).
@@ -44,7 +44,7 @@ def check_request(headers: Mapping[str, str], cluster_id: int) -> None:
     """Check the sender's version and cluster id. Every `/raft` request has to pass this check first.
 
     Raises:
-        Refused: 412 with etcd's text.
+        Refused: a check failed (status 412, with etcd's error text).
     """
     sender = major_minor(headers.get(SERVER_VERSION, _VERSION_DEFAULT))
     sender_minimum = major_minor(headers.get(MIN_VERSION, _VERSION_DEFAULT))

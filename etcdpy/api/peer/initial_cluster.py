@@ -1,9 +1,9 @@
-"""Find the cluster of a member that has no data yet, using DNS, the discovery service and other members.
+"""Determine the cluster for a member with no data yet, using DNS, the discovery service and other members.
 
-A member of a new cluster derives the cluster from its flags, and also fetches the member list from its peers.
-If that list shows it as already started, it has lost its data and must not start as a new member. A member
-that joins an existing cluster fetches the member list, compares it with its flags (in `cluster.bootstrap`),
-and checks that its release is compatible with the cluster version.
+When bootstrapping a new cluster, a member derives the membership from its flags, and also fetches the member
+list from its peers. If that list says that this member has started before, the member has lost its data and
+must not start again as new. When joining an existing cluster, a member fetches the member list and compares
+it with its flags (in `cluster.bootstrap`). It also checks that its release supports the cluster version.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ RESOLVE_RETRY_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class RunningCluster:
-    """The cluster id and the members in a response of GET /members."""
+    """The cluster id and the members that GET /members returned."""
 
     cluster_id: int
     members: list[MemberRecord]
@@ -65,7 +65,7 @@ class RunningCluster:
 async def find_cluster(
     config: Config, log: Logger, tls: PeerTls | None = None, srv: SrvResolver | None = None
 ) -> Cluster:
-    """Return the cluster of a member that has no data yet, from its flags, DNS, discovery or other members.
+    """Determine the cluster for a member with no data yet, from flags, DNS, discovery or other members.
 
     Raises:
         ConfigError: there is no initial cluster.
@@ -167,7 +167,7 @@ async def _is_downgrading(client: HttpClient, others: Sequence[MemberRecord]) ->
 
 
 async def fetch_members(client: HttpClient, urls: Iterable[str], timeout_s: float) -> RunningCluster | None:
-    """Request /members from each URL in turn. Return the first valid response, None if there is none."""
+    """Request /members from each URL in turn. Return the first valid response, or None."""
     for url in urls:
         answer = await _get(client, url, "/members", timeout_s)
         if answer is None or answer[0] is None:

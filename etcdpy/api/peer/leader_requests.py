@@ -29,7 +29,7 @@ TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
 
 
 class LeaderRequests(ForwardedCalls):
-    """Adds the requests to the leader that are never batched."""
+    """Extends `ForwardedCalls` with the requests that are never batched."""
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Forward a LeaseTimeToLive request."""
@@ -69,7 +69,7 @@ class LeaderRequests(ForwardedCalls):
 
 
 def serve_request(leader: PeerApi, request: Post, done: Callable[[int, bytes], None]) -> None:
-    """Serve a forwarded request with a leader in this process, and call `done(status, body)`."""
+    """Serve a forwarded request when the leader is in this process, and call `done(status, body)`."""
     if request.path == renewal_batches.PATH:
         leader.renew_leases(request.data, done)
     elif request.path == RENEW:

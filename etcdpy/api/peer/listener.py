@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024
 SNAPSHOT_ENVELOPE_BYTES_MAX = 64 * 1024 * 1024
 SMALL_BODY_BYTES_MAX = 64 * 1024
-# A snapshot upload is aborted if no data arrives for this time.
+# A snapshot upload is aborted if no data arrives for this long.
 SNAPSHOT_READ_TIMEOUT_S = 10.0
 ADDRESS_REFUSED = "the address from which you connect does not match the names in your peer certificate\n"
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
 
-# Snapshot bytes read per scheduler step. This many bytes hold fewer records than a step's row limit.
+# Snapshot bytes read per scheduler step. This is small enough to keep a step under its row limit.
 STEP_BYTES = 32 * 1024
 
 
@@ -36,17 +36,17 @@ class Database(Protocol):
 
     @property
     def records_page(self) -> int:
-        """The page at which the sorted records start. It lets the receiver convert them as they arrive."""
+        """The page where the sorted records start, so that the receiver can convert them on arrival."""
 
     async def read(self, size: int, /) -> bytes:
-        """Return the next `size` bytes, fewer at the end. Raises OSError if the snapshot was aborted."""
+        """Return the next `size` bytes (fewer at the end). Raises OSError if the snapshot was aborted."""
 
     def close(self) -> None:
         """Release the snapshot, whether or not it was read to the end."""
 
 
 class LocalMember(PeerApi, ABC):
-    """The local member as the peer port sees it. The simulator has its own transfer of snapshots."""
+    """The local member as the peer port sees it. The simulator implements snapshot transfer differently."""
 
     @abstractmethod
     async def receive_snapshot(
@@ -55,19 +55,19 @@ class LocalMember(PeerApi, ABC):
         """Write and fsync the database of a snapshot message, then pass the message to Raft.
 
         Args:
-            records_page: the sender's `Database.records_page`, or None if it sent none.
+            records_page: the sender's `Database.records_page`, or None if it was not sent.
             history_id: the sender's history id.
 
         Raises:
             OSError: the database could not be stored.
-            Refused: this member got a different history id during the transfer.
+            Refused: this member learned a conflicting history id during the transfer.
         """
 
     @abstractmethod
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
-        """Create a snapshot. Return the message with the snapshot's metadata, and the database.
+        """Create a snapshot. Return `message` with the snapshot's metadata filled in, and the database.
 
-        The caller must call `report_snapshot` afterwards, also if this fails.
+        The caller must call `report_snapshot` afterwards, even if this method fails.
 
         Raises:
             OSError: the snapshot could not be created.
@@ -111,7 +111,7 @@ class LocalMemberAdapter(LocalMember):
         self._uploads = SnapshotUploads(received, type(self.member.state.extension))
 
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
-        """Create a snapshot of the applied state for a follower that needs entries which were compacted."""
+        """Create a snapshot of the applied state, for a follower that needs compacted log entries."""
         self._runtime.background.transfers.running += 1
         made: asyncio.Future[SnapshotReader] = asyncio.get_running_loop().create_future()
 

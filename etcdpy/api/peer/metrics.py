@@ -39,7 +39,7 @@ class TransferMetrics:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no transfer has been started."""
+        """Whether there have been no transfers yet."""
         return not (self.under_way or self.succeeded or self.failed)
 
 
@@ -48,7 +48,7 @@ class PeerMetrics:
     """The counters of one peer."""
 
     active: bool | None = None
-    """Whether the peer is connected; None if it never was."""
+    """Whether the peer is connected, or None if it has never connected."""
     disconnects: int = 0
     sent_bytes: int = 0
     sent_failures: int = 0
@@ -60,7 +60,7 @@ class PeerMetrics:
 
 
 class TransportMetrics:
-    """The counters of all peers of one member."""
+    """One member's counters for all of its peers."""
 
     def __init__(self, member_id: int) -> None:
         self._member_id = member_id

@@ -34,8 +34,7 @@ STREAMS_CLOSE_TIMEOUT_S = 0.1
 TICK_INTERVAL_S = 1.0
 # Limits how long a client that stalls during the TLS handshake can occupy a file descriptor.
 HANDSHAKE_TIMEOUT_S = 10.0
-# A large listen backlog, because etcd followers open one connection per lease renewal while the leader
-# stalls.
+# The listen backlog is large because etcd followers open a connection per lease renewal if the leader stalls.
 BACKLOG = 4096
 
 
@@ -94,7 +93,7 @@ class PeerPort:
             self._listener.server.tick(self._loop.time())
 
     def update_peers(self) -> None:
-        """Connect to added members, disconnect removed ones, and update URLs, after a membership change."""
+        """Apply a membership change: connect to new members, disconnect removed members, update URLs."""
         if not self._is_started:
             return
         membership, transport = self._member.state.membership, self.transport
@@ -109,7 +108,7 @@ class PeerPort:
                 remote.set_urls(list(member.peer_urls))
 
     def reset_peers(self) -> None:
-        """Disconnect members that are not in the membership, after a snapshot has replaced it."""
+        """After a snapshot has been installed, disconnect from peers that are no longer members."""
         for member_id in self.transport.ids():
             if member_id not in self._member.state.membership:
                 self.transport.remove(member_id)

@@ -52,14 +52,14 @@ SNAPSHOT_CHUNK_BYTES = 256 * 1024
 SNAPSHOT_CHUNK_TIMEOUT_S = 60.0
 # The receiver responds only after it has stored and perhaps converted the whole database.
 SNAPSHOT_RESPONSE_TIMEOUT_S = 3600.0
-# Backoff after a failed snapshot: this multiple of its duration, doubling with each further failure.
-# Otherwise a follower with a full disk would keep the leader constantly reading its whole database.
+# The backoff after a failed snapshot is this multiple of the time that the attempt took, and doubles with
+# each further failure. Otherwise a follower with a full disk would keep the leader rereading its database.
 SNAPSHOT_PAUSE_RATIO = 4
 SNAPSHOT_PAUSE_S_MAX = 5.0
 
 
 class StreamWriter:
-    """Writes messages to a stream that the peer has opened, which is an endless chunked HTTP response."""
+    """Writes messages to a stream that the peer has opened. A stream is an endless chunked HTTP response."""
 
     def __init__(
         self, transport: asyncio.Transport, encoder: MessageEncoder | AppEncoder, metrics: PeerMetrics
@@ -68,7 +68,7 @@ class StreamWriter:
         self._transport = transport
         self._encoder = encoder
         self._written = 0
-        # Total bytes that the socket has accepted, and when it last accepted any.
+        # Total bytes written to the socket, and the time when that total last grew.
         self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -95,7 +95,7 @@ class StreamWriter:
         self._transport.write(chunk)
 
     def is_stuck(self, now: float, timeout_s: float) -> bool:
-        """Return whether the socket has accepted no buffered data for longer than the timeout."""
+        """Return whether data is buffered and none of it could be sent for longer than the timeout."""
         buffered = self._transport.get_write_buffer_size()
         sent = self._written - buffered
         if sent > self._sent or not buffered:
@@ -191,7 +191,7 @@ class RemoteMember:
         return writer if writer is not None and writer.is_open else None
 
     def attach(self, kind: str, transport: asyncio.Transport) -> StreamWriter:
-        """Use a stream that the peer has opened. It replaces an older one of the same kind."""
+        """Start writing to a stream that the peer has opened, replacing any stream of the same kind."""
         self.detach(kind)
         encoder = AppEncoder() if kind == APP_STREAM else MessageEncoder()
         writer = StreamWriter(transport, encoder, self._metrics)
@@ -200,7 +200,7 @@ class RemoteMember:
         return writer
 
     def detach(self, kind: str, writer: StreamWriter | None = None) -> None:
-        """Close the stream of this kind. If `writer` is given, do so only if it is still attached."""
+        """Close the stream of this kind. If `writer` is given, close only that writer's stream."""
         attached = self._writers.get(kind)
         if attached is not None and (writer is None or writer is attached):
             attached.close()
@@ -292,7 +292,7 @@ class RemoteMember:
         return is_accepted
 
     async def _is_accepted(self, url: str, request: Coroutine[object, object, ClientResponse]) -> bool:
-        """Await a request to `url`. Return whether the peer has accepted its content."""
+        """Await a request to `url`. Return whether the peer accepted it."""
         try:
             answer = await request
         except OSError as error:
@@ -359,7 +359,7 @@ class RemoteMember:
         self._next_url(url)
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
-        """Return a new stream's data callback, or None if the peer is too old or has another history id."""
+        """Return the data callback for a new stream, or None if the peer is too old or in another history."""
         version = major_minor(headers.get(SERVER_VERSION, "2.0.0"))
         if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
             return None
@@ -402,7 +402,7 @@ class RemoteMember:
         return False
 
     def recheck_history(self) -> None:
-        """Recheck the peer's history id once ours is known, and probe in case the peer's has changed."""
+        """Recheck the peer's history id now that ours is known. Also probe, in case the id has changed."""
         if self.check_history(self._history_id) and self.active_since is not None:
             self._spawn(self._prober.probe())
 
@@ -427,7 +427,7 @@ class RemoteMember:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the peer was connected before but cannot be sent any message now.
+        """Whether the peer was connected earlier, but we now have no way to send it messages.
 
         A peer is not lost while a stream that it opened still works, even if we cannot dial it.
         """
@@ -435,7 +435,7 @@ class RemoteMember:
 
     @property
     def is_gone(self) -> bool:
-        """Whether the peer's process seems to have exited: no open connection, and all URLs refuse."""
+        """Whether the peer seems to have exited: no connection is open, and new ones are all refused."""
         return (
             self._refusing_urls.issuperset(self.urls)
             and not self._readers

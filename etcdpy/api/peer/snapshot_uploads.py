@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SnapshotUploads:
-    """Receives snapshot uploads: at most one upload per sender, and one conversion at a time overall."""
+    """Receives snapshot uploads. Each sender may have one upload, and only one conversion runs at a time."""
 
     def __init__(self, received: ReceivedDatabases, extension: type[Extension]) -> None:
         self._received = received
@@ -42,13 +42,13 @@ class SnapshotUploads:
             for other in self._converting:
                 if not other.is_complete:
                     other.close()  # do not let a slow, incomplete upload delay this complete one
-            # Shield the task: its thread keeps running if the sender disconnects, so it must keep the lock.
+            # Shield the task, so that it keeps the lock: its thread runs on even if the sender disconnects.
             await asyncio.shield(conversion or self._start_conversion(file, head))
         return file.size_bytes
 
     @contextmanager
     def _only_upload_of(self, sender: int) -> Iterator[None]:
-        """Register the current task as the sender's only upload, cancelling any previous one."""
+        """Register the current task as the sender's only upload, and cancel the previous upload."""
         task = asyncio.current_task()
         assert task is not None, "not called by a task"
         previous = self._uploads.get(sender)

@@ -1,9 +1,9 @@
 """DNS discovery: reads the members of a cluster from the SRV records of the domain in `--discovery-srv`.
 
-`_etcd-server-ssl._tcp` lists the peer URLs with https, `_etcd-server._tcp` those with http. The records have
-no member names. The record whose address is one of our advertised URLs gets our name, the others get numbers;
-that is sufficient because member ids are derived from URLs. Records that cannot be resolved, or that name our
-address with the wrong scheme, are skipped. They are an error only if no other record remains.
+`_etcd-server-ssl._tcp` lists the https peer URLs, and `_etcd-server._tcp` lists the http peer URLs. Records
+do not contain member names, so the record that matches one of our advertised URLs gets our name and the rest
+are numbered. That is enough, because member ids are derived from URLs. A record is skipped if it cannot be
+resolved, or has our address with the wrong scheme. This is an error only if all records are skipped.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ async def find_by_srv(config: Config, log: Logger, resolver: SrvResolver) -> dic
 
 
 async def _members(config: Config, resolver: SrvResolver, scheme: str, service: str) -> list[str]:
-    """Return `name=url` for each record of a service. Raises `LookupFailed` if there is none."""
+    """Return `name=url` for each record of a service. Raises `LookupFailed` if none is usable."""
     domain = config.discovery_srv
     failure: LookupFailed | None = None
     found: list[str] = []

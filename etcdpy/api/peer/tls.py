@@ -53,7 +53,7 @@ class Resolver:
 
 
 class _PeerObserver(LoggingObserver):
-    """A `LoggingObserver` that also logs failed handshakes, with `message` and the remote address."""
+    """A `LoggingObserver` that also logs `message` and the remote address when a handshake fails."""
 
     def __init__(self, log: Logger, message: str) -> None:
         super().__init__(log, "peer TLS files")
@@ -135,14 +135,14 @@ class PeerTls:
             pass  # the context has already logged the rejection, or the client disconnected
 
     async def cancel_handshakes(self) -> None:
-        """Close the accepted connections that are still in their handshake."""
+        """Close accepted connections that have not finished the TLS handshake."""
         await asyncio.sleep(0)  # let new tasks start, or cancelling them would leak their sockets
         for task in self._handshakes:
             task.cancel()
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     async def is_address_allowed(self, transport: asyncio.BaseTransport) -> bool:
-        """Return whether a client's address matches its certificate, or the certificate has no names."""
+        """Return whether a client's address matches its certificate. A certificate without names passes."""
         connection: Any = transport.get_extra_info("ssl_object")
         if not isinstance(connection, Connection) or connection.is_address_checked:
             return True
@@ -169,7 +169,7 @@ class PeerTls:
     async def _is_one_of(self, address: str, hosts: Sequence[str]) -> bool:
         """Return whether a reverse or forward DNS lookup matches the address to one of `hosts`.
 
-        The lookups run concurrently, because a shared certificate may also name a member whose lookup hangs.
+        The lookups run concurrently, because a shared certificate may list another host whose lookup hangs.
         """
         if not hosts:
             return False
@@ -202,7 +202,7 @@ def _address_of(transport: asyncio.BaseTransport) -> str:
 
 
 def _ip_of(transport: asyncio.BaseTransport) -> str:
-    """Return the other side's IP address in its shortest form, "" for a unix socket."""
+    """Return the remote IP address in its shortest form, or "" for a unix socket."""
     peer = transport.get_extra_info("peername")
     if not isinstance(peer, tuple):
         return ""

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class PeerTransport:
-    """Implements `Transport` of the Raft loop: holds a `RemoteMember` for each other member.
+    """Implements the Raft loop's `Transport`, with one `RemoteMember` for each other member.
 
     Args:
         peer_urls: our advertised peer URLs, sent to members whose configuration does not contain us yet.
@@ -54,13 +54,13 @@ class PeerTransport:
         self._announce_history()
 
     def _announce_history(self) -> None:
-        """Add our history id to the headers that all peers share, and recheck the open streams."""
+        """Add our history id to the headers that we send to all peers, and recheck the open streams."""
         self._headers.update(identity_headers(self._local_member.cluster_id, self._local_member.history.id))
         for remote in self._remotes.values():
             remote.recheck_history()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send a batch of messages, without the redundant ones."""
+        """Send a batch of messages, leaving out any that are redundant."""
         if len(messages) > 1:
             messages = drop_redundant(messages)
         for message in messages:
@@ -80,7 +80,7 @@ class PeerTransport:
         self._remotes[member_id] = self._create_remote(member_id, urls, opens_streams=True)
 
     def add_unconfigured(self, member_id: int, urls: Iterable[str]) -> None:
-        """Add a member that contacts us before it is in our configuration. It gets no streams."""
+        """Add a member that contacts us before it is in our configuration. We open no streams to it."""
         is_known = (
             member_id in self._remotes
             or member_id in self._unconfigured
@@ -145,7 +145,7 @@ class PeerTransport:
                 remote.send_heartbeats(self._write_timeout_s)
 
     def _stop_later(self, remote: RemoteMember) -> None:
-        # Stop it in a new task, because the caller may be one of its reader tasks, which cannot await itself.
+        # Use a new task, because the caller may be one of `remote`'s reader tasks, which cannot await itself.
         task = asyncio.get_running_loop().create_task(remote.stop())
         self._stopping.add(task)
         task.add_done_callback(self._stopping.discard)

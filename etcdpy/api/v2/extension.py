@@ -1,7 +1,7 @@
 """Integrates the v2 store into a member's replicated state.
 
 In etcd, members are keys in the v2 store, so each membership change increases the store's index by one or
-two. etcdpy stores the members elsewhere, but increases the index in the same way, because clients compare it.
+two. etcdpy stores members elsewhere, but advances the index in the same way, because clients compare indexes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Statistics of raft messages for `/v2/stats`. They are only collected if the v2 API is enabled.
+"""Raft message statistics for `/v2/stats`. They are only collected if the v2 API is enabled.
 
-As in etcd, a follower's latency is the time that it takes to pass an append message to its connection.
+As in etcd, a follower's latency is the time taken to hand an append message to that follower's connection.
 """
 
 from __future__ import annotations

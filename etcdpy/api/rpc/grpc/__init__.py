@@ -2,7 +2,7 @@
 
 router             finds the method for a path and runs the checks of every RPC
 call               one RPC: the interface between a service and its transport
-member_view        the interface of the member that services use
+member_view        the member interface that services use
 request_headers    the method, metadata and timeout of a call
 message_reader     splits a request body into messages and decompresses them
 request_decoding   decodes requests, and re-encodes them in canonical form

@@ -39,14 +39,14 @@ if TYPE_CHECKING:
 # Responses up to this size are never delayed, because the stream's own state takes about as much memory.
 TINY_BYTES: Final = 1024
 SMALL_BYTES: Final = 32 * 1024
-# The memory that a read is assumed to need before its size is known.
+# The memory that a read is assumed to need while its actual size is unknown.
 READ_BYTES: Final = 1 << 20
-# A connection with this many unsent bytes starts no further large reads; they would not speed it up.
+# A connection with this many unsent bytes starts no more large reads, since they would only add to its queue.
 BACKLOG_BYTES_MAX: Final = 16 << 20
 # Maximum number of large reads that run concurrently on one connection.
 RUNNING_READS_MAX: Final = 16
-# Budget for in-flight proposals (about 512 small writes), shared equally by all clients. It bounds how long
-# one client's writes can delay another's.
+# Budget for in-flight proposals (about 512 small writes), shared equally by all clients. It limits how long
+# one client's writes can delay other clients.
 WRITE_BYTES_MAX: Final = 2 << 20
 WRITE_OVERHEAD_BYTES: Final = 4096
 # The assumed size of a write's response on a new connection. Such a response cannot be delayed, so its
@@ -54,8 +54,8 @@ WRITE_OVERHEAD_BYTES: Final = 4096
 FIRST_REPLY_BYTES: Final = 128 * 1024
 # Per-connection limit on the bytes of large requests that are being received or waiting to be proposed.
 RECEIVING_BYTES_MAX: Final = 8 << 20
-# The stream window during a request backlog. Requests up to this size arrive without admission, so they do
-# not count towards `receiving_bytes`. Otherwise a flood of them would lock out all larger requests.
+# The stream window while requests are backlogged. Requests up to this size need no admission, and do not
+# count towards `receiving_bytes`. Otherwise a flood of small requests would lock out all larger requests.
 NARROW_WINDOW_BYTES: Final = 4096
 # Under memory pressure, a client must read part of a response, or finish sending a request, within this time.
 STALL_S: Final = 15.0
@@ -83,7 +83,7 @@ class Waiter:
         self.call = call
         self.size = size
         self.resume = resume
-        self.is_overdue = False  # set if it heads its client's queue at a periodic tick
+        self.is_overdue = False  # set if it is first in its client's queue when `tick` runs
 
 
 class Client(Lane):
@@ -131,7 +131,7 @@ class Client(Lane):
             self.shared.wake()
 
     def admits(self, need: Need, size: int = 0) -> bool:
-        """Return whether an RPC may proceed now. Reads, writes and requests cannot overtake waiting ones."""
+        """Return whether an RPC may proceed now. Reads, writes and requests may not jump their queues."""
         if need in self.waiting and need is not Need.MESSAGE and need is not Need.CHUNK:
             return False
         return self.has_room(need, size)
@@ -173,7 +173,7 @@ class Client(Lane):
         return used + held + 2 * size <= limit // 2
 
     def wait(self, call: Call, need: Need, size: int, resume: Callable[[], None]) -> None:
-        """Call `resume` once there is capacity, unless the RPC has ended. If it raises, fail the RPC."""
+        """Call `resume` once there is capacity, unless the RPC has ended. An exception fails the RPC."""
         if need not in self.waiting:
             self.waiting[need] = deque()
             self.shared.waiting[need][self] = None
@@ -190,10 +190,10 @@ class Client(Lane):
         size: int = READ_BYTES,
         need: Need = Need.READ,
     ) -> None:
-        """Run a read whose response is produced in one piece, now or once it is admitted.
+        """Run a read that produces its whole response at once. Wait for admission first if necessary.
 
-        `read` receives a completion callback, which it must call. Until then, `size` bytes stay reserved. The
-        size is an estimate, so at most `READ_BYTES` of it counts against this client.
+        `read` must call the completion callback that it receives. Until then, `size` bytes stay reserved.
+        Because `size` is only an estimate, at most `READ_BYTES` is charged to this client.
         """
         turn = _Turn(self, size, need)
         if self.admits(need, size):
@@ -261,7 +261,7 @@ class Client(Lane):
 
 
 class _Turn:
-    """The memory reservation and running-read slot of one `Client.read_in_turn` call."""
+    """The memory and the `running_reads` slot that one `Client.read_in_turn` call holds."""
 
     def __init__(self, client: Client, size: int, need: Need) -> None:
         self._client = client
@@ -294,8 +294,8 @@ class Backpressure:
     """The server-wide backpressure state. It resumes waiting RPCs round-robin across clients.
 
     Args:
-        can_commit: returns whether writes can be committed. If not, writes are not queued here, so that
-            queueing does not delay their timeouts.
+        can_commit: returns whether writes can be committed. While they cannot, they are not queued here, so
+            that queueing does not delay their timeouts.
 
     Attributes:
         memory: the memory used by all responses.
@@ -329,7 +329,7 @@ class Backpressure:
         self.slowed: list[SlowedClient] = []
         self._lines = list(self.waiting.items())
         self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
-        # Large requests that are being received: their sizes, and the time of the first tick that saw each.
+        # The size of each large request being received, and the time when a tick first saw the request.
         self._receiving: dict[Call, int] = {}
         self._receiving_since: dict[Call, float] = {}
         self._promised_bytes = 0
@@ -375,7 +375,7 @@ class Backpressure:
             self.wake()
 
     def overdue_requests(self, now: float) -> list[Call]:
-        """Return the RPCs whose requests are arriving too slowly under memory pressure. Call every second."""
+        """Under memory pressure, return the RPCs whose requests arrive too slowly. Call every second."""
         since = self._receiving_since
         overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
         return overdue if self.receiving_bytes >= self.request_bytes_max // 8 else []
@@ -411,7 +411,7 @@ class Backpressure:
                 self._promised_bytes = 0
 
     def _find_turn(self, need: Need, clients: dict[Client, None]) -> Client | None:
-        # A resumed watcher allocates its memory only a few steps later, so count the bytes promised to it.
+        # A resumed watcher does not allocate its memory until a few steps later, so count those bytes now.
         # Otherwise one free megabyte would resume all watchers, and each would read the store for nothing.
         promised = self._promised_bytes if need is Need.MESSAGE else 0
         self.memory.used += promised

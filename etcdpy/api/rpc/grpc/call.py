@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 # The low-water mark for `on_writable`. It is small compared with what a fast client reads in one round trip,
-# but lets the service resume before the client runs out of data.
+# but large enough for the service to resume before the client runs out of data.
 WRITABLE_BYTES: Final = 32 * 1024
 
 
@@ -98,14 +98,14 @@ class Call(ABC):
         """Send the response of a unary RPC with status OK."""
 
     def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:
-        """Send a unary response given as `head` followed by `parts`, whose total length is `size`.
+        """Send a unary response made of `head` followed by `parts`. `size` is the length of the parts.
 
         The caller must not modify the parts, but may reuse them for other RPCs.
         """
         self.reply(head + b"".join(parts))
 
     def start_long_reply(self, size: int) -> None:
-        """Start an incrementally sent unary response of exactly `size` bytes.
+        """Start a unary response of exactly `size` bytes that will be sent in parts.
 
         Send the bytes with `continue_long_reply`, then call `finish`. Requires `supports_long_reply`.
         """
@@ -131,7 +131,7 @@ class Call(ABC):
         """Send one message of a stream."""
 
     def send_parts(self, parts: Sequence[bytes]) -> None:
-        """Send one message of a stream, given in parts that the transport need not join."""
+        """Send one stream message that is split into parts. The transport may avoid joining them."""
         self.send(b"".join(parts))
 
     @abstractmethod
@@ -153,7 +153,7 @@ class Call(ABC):
 
     @abstractmethod
     def pause_reading(self) -> None:
-        """Stop delivering request messages. The client can send until its flow-control window is full."""
+        """Stop delivering request messages. The client can keep sending until its window is full."""
 
     @abstractmethod
     def resume_reading(self) -> None:
@@ -171,16 +171,16 @@ class Call(ABC):
 
     @property
     def certificate_name(self) -> str | None:
-        """Common name in the verified client certificate, possibly empty; None without a certificate."""
+        """The verified client certificate's common name (possibly empty), or None without a certificate."""
         return None
 
     @property
     def transport(self) -> BaseTransport | None:
-        """The client's connection; None if the call has none."""
+        """The client's connection, or None if the call has no connection."""
         return None
 
     def abort(self, error: RpcError) -> None:
-        """End the call with an error from outside its service, and notify the service via `on_cancel`."""
+        """End the call with an error that did not come from the service, and call `on_cancel`."""
         if self.closed:
             return
         on_cancel = self.on_cancel  # `fail` may clear it

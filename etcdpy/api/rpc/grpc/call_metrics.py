@@ -1,9 +1,9 @@
 """Metrics of gRPC calls, with the names and labels of go-grpc-prometheus.
 
-There is one set of counters per method and client version. It is cached in the call's `Route`, so counting
-takes only a few additions. Derivable numbers are not counted: a unary RPC has one request and one response.
-The number of stream messages is derived from the pieces in each batch, where a message has a length prefix
-and at least one part.
+There is one set of counters per method and client version. The call's `Route` caches it, so counting takes
+only a few additions. Some numbers are derived instead of counted. A unary RPC always has one request and one
+response. The number of stream messages is derived from the number of pieces in each batch: every message
+consists of a length prefix and at least one part.
 
 As in etcd, RPCs that the router rejects are counted, but RPCs that fail before they reach the router are not.
 """
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.router import Method
 
-# Limit on distinct client version labels. Real libraries have a few dozen, but clients may send any text.
+# Limit on distinct client version labels. Real clients use a few dozen versions, but any text can be sent.
 VERSIONS_MAX: Final = 64
 UNKNOWN_VERSION: Final = "unknown"
 OTHER_VERSION: Final = "other"
@@ -31,7 +31,7 @@ OTHER_VERSION: Final = "other"
 # The default histogram buckets of Prometheus's Go client.
 HANDLING_BOUNDS: Final[tuple[float, ...]] = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
-# Metrics of these services appear with their first call; all others exist from the start.
+# The metrics of these services appear on first use. Other services have metrics from startup.
 _ON_DEMAND: Final[tuple[str, ...]] = ("v3lockpb.", "v3electionpb.", "etcdpy.")
 
 _STARTED: Final = "Total number of RPCs started on the server."
@@ -83,13 +83,13 @@ class CallCounts:
         self.handling.observe(seconds)
 
     def sent(self, size: int) -> None:
-        """Count one sent message of a stream."""
+        """Count one message sent on a stream."""
         self.batch_pieces += 2
         self.batch_bytes += size + PREFIX_BYTES
 
     @property
     def messages_sent(self) -> int:
-        """Number of sent messages of streams."""
+        """The number of messages sent on streams."""
         return (self.batch_pieces - self.extra_pieces) // 2
 
     @property
@@ -131,13 +131,13 @@ class CallMetrics:
         self._slow: dict[str, SlowCallWarning] = {}
 
     def set_slow_call_warning(self, threshold_s: float, warn: Callable[[str, float], None]) -> None:
-        """Call `warn(path, seconds)` for each unary RPC above the threshold. Requires `Router.clock`."""
+        """Call `warn(path, seconds)` for each unary RPC slower than the threshold. Needs `Router.clock`."""
         for path, method in self._methods.items():
             if method.kind.has_one_response:
                 self._slow[path] = SlowCallWarning(threshold_s, partial(warn, path))
 
     def counts(self, method: Method | None, version: str | None) -> CallCounts:
-        """Return the counters for calls of a method by clients of a version."""
+        """Return the counters for a method and a client version."""
         if method is None:
             return UNCOUNTED
         version = version or UNKNOWN_VERSION
@@ -152,7 +152,7 @@ class CallMetrics:
         return found
 
     def families(self, *, extensive: bool) -> Iterator[Family]:
-        """Yield the metrics for Prometheus. `extensive` adds the histograms of durations."""
+        """Yield the metrics for Prometheus. `extensive` adds the latency histograms."""
         totals = {path: _total(counts.values()) for path, counts in self._by_method.items()}
         yield from self._client_families(totals)
         started = Family("grpc_server_started_total", "counter", _STARTED)

@@ -17,7 +17,7 @@ from etcdpy.state import auth, cluster, lease, mvcc
 from etcdpy.state.cluster import membership
 from etcdpy.storage import backend
 
-# The length prefix of a gRPC message has 32 bits.
+# The length prefix of a gRPC message is 32 bits wide.
 REPLY_BYTES_MAX = (1 << 32) - 1
 
 
@@ -62,7 +62,7 @@ class RpcError(Exception):
         return f"rpc error: code = {GO_NAMES[self.code]} desc = {self.message}"
 
 
-# All exceptions that a request may cause in a service. Any other is a bug and must not become a response.
+# The exceptions that a request can cause in a service. Anything else is a bug and must not become a response.
 FAULTS: tuple[type[Exception], ...] = (
     RpcError,
     errors.ServerError,
@@ -98,8 +98,8 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     mvcc.FutureRevision: (Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"),
     errors.NoSpace: (Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"),
     errors.RequestTooLarge: (_INVALID, "etcdserver: request is too large"),
-    # etcd declares ResourceExhausted for this error and FailedPrecondition for MemberNotEnoughStarted.
-    # However, it returns both as the client's error type, which has no status, so clients see Unknown.
+    # etcd declares ResourceExhausted for this error and FailedPrecondition for MemberNotEnoughStarted. But it
+    # returns both as client library errors, which carry no gRPC status, so clients see Unknown.
     errors.TooManyRequests: (_UNKNOWN, "etcdserver: too many requests"),
     # Lease and watch.
     lease.LeaseNotFound: (Code.NOT_FOUND, "etcdserver: requested lease not found"),
@@ -192,7 +192,7 @@ _OWN_CODES: dict[type[Exception], Code] = {
     errors.NoRoomToDelete: Code.RESOURCE_EXHAUSTED,
 }
 
-# Texts of Go's protobuf library.
+# Error texts from Go's protobuf library.
 _BAD_UTF8 = "string field contains invalid UTF-8"
 _BAD_MESSAGE = "proto: cannot parse invalid wire-format data"
 

@@ -1,8 +1,8 @@
 """The member interface that gRPC services use. `etcdpy.server.member_api` implements it; tests use fakes.
 
-Methods with a `done` parameter do not block. They call `done` exactly once on the event loop's thread,
-possibly before they return, and even if the client has disconnected. A `Result` holds either an error, or a
-response without a header plus the revision for that header.
+Methods with a `done` parameter do not block. They call `done` exactly once on the event loop's thread, even
+if the client has disconnected, and may do so before they return. A `Result` holds either an error or a
+response. The response has no header yet; the `Result` carries the revision to put in the header.
 """
 
 from __future__ import annotations
@@ -143,9 +143,9 @@ class MemberView(RoutedMember, Protocol):
         """All members, sorted by id."""
 
     def change_members(self, request: MemberChange, done: Done, token: str = "") -> None:
-        """Add, remove, update or promote a member. The response is the corresponding message.
+        """Add, remove, update or promote a member. The response type matches the request type.
 
-        The token is forwarded to the leader, which decides about promotions and checks the permission again.
+        For a promotion, the token is forwarded to the leader, which decides and checks the permission again.
         """
 
     def move_leader(self, target_id: int, done: Done) -> None:
@@ -155,7 +155,7 @@ class MemberView(RoutedMember, Protocol):
         """
 
     def maybe_renew_lease(self, lease_id: int) -> int | None:
-        """Renew a lease synchronously and return its TTL. If the result is None, use `renew_lease`."""
+        """Renew a lease synchronously and return its TTL, or None if `renew_lease` must be used instead."""
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
         """Renew a lease, forwarding to the leader if needed.
@@ -171,7 +171,7 @@ class MemberView(RoutedMember, Protocol):
         """
 
     def status(self) -> bytes:
-        """Return a serialized StatusResponse without header."""
+        """Return a serialized StatusResponse without a header."""
 
     def defragment(self, done: Done) -> None:
         """Defragment the backend, to return unused space to the file system."""
@@ -183,7 +183,7 @@ class MemberView(RoutedMember, Protocol):
         """Compute the hash of the whole backend. `done` receives the hash or an error."""
 
     def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
-        """Compute HashKV at a revision, 0 for the current one. `done` receives the hash or an error."""
+        """Compute HashKV at `revision` (0 means current). `done` receives the hash or an error."""
 
     def downgrade(self, request: rpc_pb2.DowngradeRequest, done: Done) -> None:
         """Validate, enable or cancel a downgrade. The response is a DowngradeResponse with the version."""
@@ -199,5 +199,5 @@ class MemberView(RoutedMember, Protocol):
     def open_snapshot(self, done: Callable[[SnapshotReader | None, Exception | None], None]) -> None:
         """Create a snapshot of all applied entries.
 
-        `done` receives either the snapshot, which it must close, or an error.
+        `done` receives either the snapshot or an error, and is responsible for closing the snapshot.
         """

@@ -1,7 +1,7 @@
 """Splits a gRPC request body into messages, and decompresses them.
 
-Only used for messages that arrive in parts, several at once, or compressed. Most messages arrive alone in one
-DATA frame, and `http2_calls` delivers them directly.
+This is only needed for messages that are compressed, span several frames or share a frame. Most messages
+arrive alone in one DATA frame, and `http2_calls` delivers them directly.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ PREFIX_BYTES: Final = 5
 STEP_INPUT_BYTES: Final = 16 * 1024
 STEP_OUTPUT_BYTES: Final = 256 * 1024
 _GZIP_WINDOW_BITS: Final = 31
-# Before a message above this size is buffered, a trial allocation checks that it fits in memory.
+# Before buffering a message larger than this, we check with a trial allocation that it fits in memory.
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
 
 
@@ -136,7 +136,7 @@ class Inflater:
         """Decompress some data; return whether the message is complete.
 
         Raises:
-            RpcError: the data is not gzip, or too long.
+            RpcError: the data is not valid gzip, or the decompressed message is too large.
         """
         data, decompressor, start = self._data, self._decompressor, self._position
         piece = data[start : start + STEP_INPUT_BYTES]

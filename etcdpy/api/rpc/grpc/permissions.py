@@ -1,8 +1,8 @@
 """Authentication and permission checks for calls, done by the services before they respond.
 
-A caller is identified by a token in the metadata, or by a verified certificate whose common name is a user.
-The certificate is used only with `--client-cert-auth`, and never for calls through a gateway, because it
-would be the gateway's own (CVE-2018-16886).
+A caller is identified by a token in the metadata, or by the common name in a verified certificate.
+Certificates are used only with `--client-cert-auth`. They are never used for calls through a gateway, because
+the certificate would belong to the gateway and not to the caller (CVE-2018-16886).
 
 Except for `check_user` and `check_admin`, these functions must only be called while `state.auth.is_enabled`.
 Writes are checked again when they are applied (`server.apply.permissions`).
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 # The metadata key that JSON gateways add to every forwarded RPC.
 GATEWAY_MARK: Final = "grpcgateway-accept"
 
-# Cached, because creating an AuthInfo costs 5% of a put, and a few users make most requests.
+# Cached, because creating an AuthInfo takes 5% of the time of a put, and a few users make most requests.
 _named_user: Final = lru_cache(maxsize=64)(AuthInfo)
 
 

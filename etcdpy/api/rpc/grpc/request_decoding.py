@@ -40,8 +40,8 @@ def decode_request(request_type: type[M], data: bytes) -> M:
     except DecodeError as error:
         reason = str(error)
     except (ValueError, IndexError):
-        pass  # malformed in Go as well; protobuf's error says why
-    # Protobuf's nesting limit is just above ours. Only the error text distinguishes it from malformed data.
+        pass  # Go rejects it too; keep protobuf's error text
+    # Protobuf's nesting limit is just above ours. Only the error text tells deep nesting from malformed data.
     if "Depth" in reason:
         raise TxnTooDeep
     raise DecodeError(reason)
@@ -50,7 +50,7 @@ def decode_request(request_type: type[M], data: bytes) -> M:
 def discard_unknown_fields(request: Message) -> None:
     """Remove the unknown fields of a request at every depth."""
     if isinstance(request, TxnRequest):
-        # `DiscardUnknownFields` silently stops at a depth of 64 messages: Txn level 32 of the 49 we allow.
+        # `DiscardUnknownFields` silently stops 64 messages deep. That is 32 nested Txns, but we allow 49.
         txns = [request]
         for txn in txns:  # The list grows during the loop.
             txn.DiscardUnknownFields()
@@ -61,6 +61,6 @@ def discard_unknown_fields(request: Message) -> None:
 
 
 def encode_canonical(request: Message) -> bytes:
-    """Return the canonical form of a request. Its unknown fields are removed."""
+    """Remove a request's unknown fields in place, and return its canonical encoding."""
     discard_unknown_fields(request)
     return request.SerializeToString()

@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     Routes = dict[tuple[str, str, tuple[tuple[str, str], ...]], "Route"]
 
 TIMEOUT: Final = "grpc-timeout"
-# Approximate memory of a waiting call, without its metadata and its request.
+# Approximate memory used by a waiting call, excluding its metadata and its request.
 CALL_BYTES: Final = 2048
 # Longer status messages are truncated, because some clients limit their header lists to 8 KiB.
 STATUS_MESSAGE_BYTES_MAX: Final = 4096
-# Limits of a port's route cache, since clients can send any number of distinct header blocks.
+# Size limits for a port's route cache. Clients can send any number of distinct header blocks.
 _ROUTES_MAX: Final = 1024
 _ROUTE_BYTES_MAX: Final = 2048
 
@@ -47,9 +47,9 @@ class Route:
     counts: CallCounts
     encoding: str = ""
     size: int = 0
-    """Approximate memory of a call in bytes, without its request."""
+    """Approximate memory used by a call, in bytes, excluding its request."""
     refusal: PreparedHeaders | None = None
-    """The response if the headers are invalid for gRPC."""
+    """The error response to send if the headers are not valid for gRPC."""
     is_http: bool = False
     """Whether this is a plain HTTP request instead of gRPC. Over TLS it goes to the HTTP handlers."""
 

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.errors import RpcError
     from etcdpy.api.rpc.grpc.member_view import MemberView, RoutedMember
 
-# A stream that requires a leader is aborted after this many consecutive checks find none. The checks are one
-# election timeout apart, so a single election does not abort the stream.
+# A stream that requires a leader is aborted after this many consecutive checks without a leader. The checks
+# are one election timeout apart, so a single election does not abort the stream.
 LEADERLESS_CHECKS_MAX: Final = 3
 
 
@@ -91,7 +91,7 @@ class LeaderRequirement:
         self._calls.add(call)
 
     def check(self) -> None:
-        """Abort the tracked streams if the leader stays missing. Call this once per election timeout."""
+        """Abort the tracked streams if there is still no leader. Call this once per election timeout."""
         self._calls = {call for call in self._calls if not call.closed}
         if self._member.leader_id:
             self._checks_without_leader = 0
@@ -187,11 +187,11 @@ class Router:
         method.handler(call, data)
 
     def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
-        """Delay the RPC if the login for its token may not be applied here yet. Return True if delayed.
+        """Delay the RPC if this member may not have applied its token's login yet. Return True if delayed.
 
         The client may have logged in on a member that is further ahead. The login was committed before the
-        client received the token, so it has been applied here once a linearizable read is confirmed. Waiting
-        for that confirmation also bounds the delay for an invalid token.
+        client received the token, so this member will have applied it once a linearizable read is confirmed.
+        Waiting for that confirmation also limits how long an invalid token can delay the RPC.
         """
         token = token_of(call)
         index = 0 if token is None else self._member.state.auth.required_index(token)

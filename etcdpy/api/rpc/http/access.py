@@ -100,7 +100,7 @@ class HttpAccess:
 
 
 def host_name(host: str) -> str:
-    """Return the name in a Host header without its port. An IPv6 address with a port loses its brackets."""
+    """Strip the port from a Host header. For an IPv6 address with a port, also strip the brackets."""
     name, colon, _ = host.rpartition(":")
     if not colon:
         return host

@@ -84,7 +84,7 @@ def _message(status: int, text: str) -> Response:
 
 
 def vars_route(raft_status: Callable[[], Mapping[str, object]]) -> tuple[str, Handler]:
-    """Return the path and the handler that shows variables in the format of Go's expvar."""
+    """Return the path and handler of the endpoint that shows variables in Go's expvar format."""
 
     async def show(request: Request) -> Response:
         variables: dict[str, object] = {
@@ -100,7 +100,7 @@ def vars_route(raft_status: Callable[[], Mapping[str, object]]) -> tuple[str, Ha
 
 
 def pprof_routes() -> Iterator[tuple[str, Handler]]:
-    """Yield the paths and handlers of the profiles (`--enable-pprof`)."""
+    """Yield the paths and handlers of the profiling endpoints (`--enable-pprof`)."""
     yield PPROF, _show_index
     for kind in _KINDS:
         yield PPROF + kind, _show_profile

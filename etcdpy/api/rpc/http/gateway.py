@@ -49,12 +49,12 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Request
 
 PREFIX = "/v3/"
-# The path prefix used before etcd 3.4, which is still served.
+# The path prefix that etcd used before 3.4. We still serve it.
 OLD_PREFIX = "/v3beta/"
 # Allowed JSON bytes per protobuf byte. Base64 adds a third, and some clients add line breaks.
 JSON_PER_BYTE = 2
 # Maximum number of JSON values per message, estimated by counting commas. Each value takes about a
-# microsecond to parse. A Txn within the usual limits has less than a tenth of this.
+# microsecond to parse. A Txn within the usual limits contains fewer than a tenth as many values.
 VALUES_MAX = 100_000
 # An RPC is cancelled this long after the client half-closes its connection. TCP cannot distinguish a
 # half-close from a disconnect, so a watch or lock would otherwise wait forever.
@@ -338,7 +338,7 @@ class Gateway:
 
 
 async def _write_converted(request: Request, call: GatewayCall) -> None:
-    """Stream the JSON of a large Range response. On failure, abort so that the client sees truncation."""
+    """Stream a large Range response as JSON. On failure, abort so the client can tell it is incomplete."""
     await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
     while not call.closed or call.status.code is Code.OK:
         if pieces := call.take_messages():

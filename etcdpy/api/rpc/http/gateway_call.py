@@ -1,4 +1,4 @@
-"""An RPC over the JSON gateway, which queues the service's responses until they are written."""
+"""An RPC over the JSON gateway. The service's responses are queued here until they are written."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 # Queued stream messages are batched into one write until they reach this size.
 WRITE_BYTES_MAX = 256 * 1024
-# Memory multiplier for stream and WebSocket messages, which are held as protobuf, text and encoded text.
+# Memory multiplier for stream and WebSocket messages: each is held as protobuf, as text and as encoded text.
 WHOLE_MESSAGE_COPIES = 4
 
 
@@ -117,7 +117,7 @@ class GatewayCall(Call):
         self._reserved_bytes = total
 
     def start_long_reply(self, size: int) -> None:
-        """Start a large response, either converting it to JSON incrementally or buffering it whole."""
+        """Start a large response. It is either converted to JSON incrementally or buffered in full."""
         if self.range_json is None:
             self._long_reply = BytesIO()
             self._reserve(self.copies * size)
@@ -238,7 +238,7 @@ class GatewayCall(Call):
             await self._readable.wait()
 
     def received(self, size: int) -> None:
-        """Replace the memory reservation for the request with its actual size, now that it has arrived."""
+        """Replace the memory reserved for the request with its actual size, now that it has arrived."""
         self.client.shared.stop_receiving(self)
         self.client.shared.request_bytes += size
         self._request_bytes += size
@@ -249,7 +249,7 @@ class GatewayCall(Call):
         super().abort(error)
 
     def receive(self, data: bytes) -> None:
-        """Pass a message of the client to the service."""
+        """Pass a message from the client to the service."""
         if not self.closed and self.on_message is not None:
             self.counts.received += 1
             self.counts.received_bytes += len(data)
@@ -277,7 +277,7 @@ class GatewayCall(Call):
         await self._readable.wait()
 
     def take_messages(self) -> list[bytes]:
-        """Remove and return queued messages for one write. They count as pending until `mark_written`."""
+        """Dequeue messages for one write. They count as pending until `mark_written` is called."""
         messages: list[bytes] = []
         size = 0
         while self._outgoing and size < WRITE_BYTES_MAX:

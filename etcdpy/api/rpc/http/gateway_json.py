@@ -4,10 +4,10 @@ Protobuf's own `json_format` is not used: it accepts invalid base64, rejects unk
 three times as long for a list of keys. Here, the mapping of each message type is computed once and used in
 both directions.
 
-Encoding: proto field names in the order of declaration (in etcd's messages this is the order of the numbers),
-no default values, 64-bit numbers as strings, bytes as base64, no spaces. Decoding: proto names or
-lowerCamelCase, unknown names are ignored, `null` means unset, both base64 alphabets with or without padding,
-numbers as numbers or strings, enums by name or number. Everything else raises `MalformedJson`.
+The encoder writes proto field names in declaration order, which in etcd is also field number order. It omits
+default values and spaces, and writes 64-bit numbers as strings and bytes as base64. The decoder accepts proto
+or lowerCamelCase names, both base64 alphabets with or without padding, quoted or unquoted numbers, and enums
+by name or number. It ignores unknown names and `null` values. Anything else raises `MalformedJson`.
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ def _mapping(descriptor: Any) -> _MessageMapping:  # Any: protobuf's stubs have 
 
 
 def decode(text: bytes, message: Message) -> None:
-    """Fill an empty message from the first JSON value of a text. An empty text leaves the message empty.
+    """Fill an empty message from the first JSON value in `text`. Empty input leaves the message empty.
 
     Text after the first value is ignored, as in etcd.
 
@@ -322,7 +322,8 @@ def _read_bytes(field: FieldDescriptor, value: Any) -> bytes:
         if "+" in text or "/" in text:
             raise _invalid(field, value)  # standard and URL-safe base64 must not be mixed
         text = text.replace("-", "+").replace("_", "/")
-    # Line breaks are ignored, but etcd includes them in the length that decides whether padding is expected.
+    # etcd ignores line breaks, but still counts them when it decides from the length whether to expect
+    # padding.
     is_padded = len(text) % 4 == 0
     text = text.replace("\r", "").replace("\n", "")
     if "=" not in text and not is_padded:
@@ -407,7 +408,7 @@ class JsonSplitter:
         return not self._buffer
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Add bytes and yield the objects that they complete. Objects before an error are yielded first.
+        """Add bytes and yield each complete object. Objects that precede an error are still yielded.
 
         Raises:
             MalformedJson: the next value is not an object, or is too large.

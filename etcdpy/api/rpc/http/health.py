@@ -153,7 +153,7 @@ class HealthEndpoints:
         return self._read_key(self._member.clock())
 
     def _read_key(self, arrived: float) -> str:
-        """Read a key as a health check. As in etcd, the metrics count a Range that began at `arrived`."""
+        """Read a key as a health check. As in etcd, the metrics count this as a Range request."""
         member = self._member
         began = member.clock()
         try:

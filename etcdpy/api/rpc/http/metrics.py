@@ -29,7 +29,7 @@ class MetricsEndpoint:
         self._served = 0
 
     async def handle(self, request: Request) -> Response:
-        """Return all metrics. Every HTTP method is accepted, as in Go."""
+        """Return all metrics. Every HTTP method is accepted, as in etcd."""
         text = exposition(self._collect()).encode()
         self._served += 1
         headers = {}

@@ -1,4 +1,4 @@
-"""Finds the backpressure state of an HTTP request, which it may share with others on its connection."""
+"""Finds the backpressure state for an HTTP request. Requests on one HTTP/2 connection share that state."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """CPU, memory and stack profiles of the running server, for `/debug/pprof/`.
 
-Their cost is limited: one profile at a time, at most `SECONDS_MAX` long, with a maximum number of stacks. The
-CPU profile samples the stacks of all threads a hundred times a second from another thread, which costs the
-event loop well under one percent. The memory profile slows down allocations while it runs.
+To limit the cost, only one profile runs at a time, and its duration (`SECONDS_MAX`) and stack count are
+capped. The CPU profile samples the stacks of all threads a hundred times a second from another thread, which
+slows the event loop by well under one percent. The memory profile slows down allocations while it runs.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def memory_profile(seconds: float) -> str:
 
 
 def tasks_and_threads() -> str:
-    """Return the stacks of all tasks and threads. Called in the thread of the event loop."""
+    """Return the stacks of all tasks and threads. Must be called on the event loop's thread."""
     text = StringIO()
     tasks = asyncio.all_tasks()
     text.write(f"goroutine profile: total {len(tasks) + threading.active_count()}\n")
@@ -132,7 +132,7 @@ def _exclusive() -> Iterator[None]:
 
 
 def _frames(frame: FrameType | None) -> list[str]:
-    """Return the locations of a stack, outermost frame first."""
+    """Return the source location of each frame in a stack, outermost first."""
     locations: list[str] = []
     while frame is not None and len(locations) < STACK_FRAMES_MAX:
         locations.append(_location(frame))

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def version_route(member: MemberView) -> tuple[str, Handler]:
-    """Return the path and the handler that reports the versions of server, cluster and database schema."""
+    """Return the path and handler of the endpoint that reports the server, cluster and schema versions."""
 
     async def show(request: Request) -> Response:
         return Response(200, versions_json(member.state), JSON)

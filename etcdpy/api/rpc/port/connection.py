@@ -26,18 +26,18 @@ if TYPE_CHECKING:
 # The transport's write buffer limit, above which the engine is paused. It can be small: the kernel's buffer
 # keeps the network busy, and data left in the engine's queues is shared between connections.
 WRITE_BUFFER_BYTES: Final = 16 * 1024
-# The reduced write size that is used while transport write buffers hold a lot of memory in total.
+# A smaller write size, used while the transports' write buffers together hold a lot of memory.
 SHORT_WRITE_BYTES: Final = 16 * 1024
-# Maximum queued bytes that all connections together write before yielding to the event loop.
+# After writing this many queued bytes across all connections, we yield to the event loop.
 TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
-# Per-connection budget for one event loop iteration: the frames (a small request counts as one) or TLS
-# records processed, the response bytes queued, and one socket read. Reading pauses after a read of
-# `TURN_BYTES_MAX`, because uvloop would immediately read again.
+# Per-connection limits for one event loop iteration: frames or TLS records processed (a small request counts
+# as one frame), response bytes queued, and bytes read. After a socket read of `TURN_BYTES_MAX` we pause
+# reading, because uvloop would immediately read again.
 TURN_FRAMES_MAX: Final = 256
 TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
 TURN_BYTES_MAX: Final = 240_000
-# When request memory is low, a connection with waiting writes stops reading. It is rechecked every `PAUSE_S`,
-# and read at least every `PAUSE_S_MAX`.
+# When memory for requests is low, we stop reading from a connection that has waiting writes. We check again
+# every `PAUSE_S`, and read from it at least every `PAUSE_S_MAX`.
 PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
 
@@ -91,7 +91,7 @@ class Connection(asyncio.Protocol):
         self._engine: Engine | None = None
         self.grpc: GrpcConnection | None = None
         self._is_in_engine = False
-        """Whether we are inside an engine call. Its caller handles the output, so no flush is needed."""
+        """Whether an engine call is in progress. The code that made the call flushes the output."""
         self._is_over_budget = False
         self.is_flush_scheduled = False
         self.is_in_backlog = False
@@ -129,8 +129,8 @@ class Connection(asyncio.Protocol):
             self._continue_next_turn()
         if grpc is not None and grpc.calls:
             # Defer the flush, because many running RPCs will probably complete in this iteration. Clients
-            # send a PING with almost every batch of requests, and sending its acknowledgement together with
-            # the responses saves a system call.
+            # send a PING with almost every batch of requests, and sending the PING ack together with the
+            # responses saves a system call.
             if engine.sender.has_output or grpc.batching_calls:
                 self.schedule_flush()
         else:
@@ -162,7 +162,7 @@ class Connection(asyncio.Protocol):
             self.transport.resume_reading()
 
     def _detect_protocol(self, data: bytes) -> None:
-        """Start HTTP/2 or hand over to HTTP/1.1, once the received bytes show which it is."""
+        """Start HTTP/2 or hand over to HTTP/1.1, once enough bytes have arrived to tell them apart."""
         first = self._first_bytes = self._first_bytes + data
         if self._protocols is ServedProtocols.HTTP or not PREFACE.startswith(first[: len(PREFACE)]):
             if self._protocols is ServedProtocols.GRPC:
@@ -379,7 +379,7 @@ class FlushQueue:
         self._schedule_backlog()
 
     def flush(self) -> None:
-        """Flush all queued connections. Connections added meanwhile wait for the next loop iteration."""
+        """Flush all queued connections. Any that are added during the flush wait for the next iteration."""
         connections, self._connections = self._connections, []
         self.written_bytes = 0
         for connection in connections:
@@ -415,7 +415,7 @@ class FlushQueue:
 
 
 def peer_name(transport: asyncio.BaseTransport) -> str:
-    """Return the address of a connection's client."""
+    """Return the client's address for a connection."""
     name = transport.get_extra_info("peername")
     if not isinstance(name, tuple) or len(name) < 2:
         return str(name or "unix")

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 BATCH_BYTES: Final = 16 * 1024
 LARGE_REPLY_BYTES: Final = 16 * 1024
 # Above this many bytes of unfinished requests, a connection's stream windows shrink to `NARROW_WINDOW_BYTES`.
-# The connection window is still replenished, so small requests pass while large ones wait in the client.
+# The connection window stays open, so small requests get through while large requests wait at the client.
 REQUEST_BACKLOG_BYTES: Final = 8 << 20
 # Maximum request messages of one stream that are delivered per scheduler step.
 MESSAGES_PER_STEP: Final = 8
@@ -57,8 +57,8 @@ TOO_MANY_REQUEST_BYTES: Final = RpcError(
 
 _REFUSALS: Final = (TOO_MANY_REQUEST_BYTES.message, to_rpc_error(TooManyRequests()).message)
 
-# States of the request. Its end can arrive while the call is paused, and is delivered once. A request that is
-# not a stream counts as delivered as soon as the handler has its single message.
+# States of the request stream. The end of the stream may arrive while the call is paused, and is delivered
+# only once. A non-streaming request counts as delivered as soon as its message reaches the handler.
 _NOT_ENDED: Final = 0
 _ENDED: Final = 1
 _DELIVERED: Final = 2
@@ -194,7 +194,7 @@ class GrpcConnection:
             if base is None:
                 headers.memo = route
             return route, route.timeout_s
-        # These headers differ from those of other requests by the timeout only, so they can share a route.
+        # Only the timeout differs from the headers of other requests, so the route can be shared.
         if isinstance(base.memo, Route):
             timeout_s = parse_timeout(field[1])
             if timeout_s is not None:
@@ -343,7 +343,7 @@ class Http2Call(Call):
         *,
         is_whole: bool = False,
     ) -> None:
-        """Create a call. `is_whole` means that the connection delivers the complete request itself."""
+        """Create a call. `is_whole` means that the whole request has arrived and the caller delivers it."""
         self.path = path
         self.metadata = route.metadata
         self.peer = peer
@@ -376,7 +376,7 @@ class Http2Call(Call):
     # Receiving the request.
 
     def feed(self, data: bytes) -> None:
-        """Add data of the request body, and deliver the next message if it is complete."""
+        """Add request body data, and deliver the next message if it is complete."""
         if self._request_state == _DELIVERED or not data:
             return  # like grpc-go, ignore extra messages in a unary request
         reader = self.reader
@@ -521,7 +521,7 @@ class Http2Call(Call):
         self.abort(CALLER_DEADLINE)
 
     def abort(self, error: RpcError) -> None:
-        """End the call with an error from outside its service."""
+        """End the call with an error that did not come from the service."""
         if not self._closed:
             self._count_end_of_messages()
         Call.abort(self, error)
@@ -659,7 +659,7 @@ class Http2Call(Call):
         if not self._sent_headers:
             self._sent_headers = True
             engine.sender.send_headers(self.stream_id, _RESPONSE)
-        # Join small batches, because the engine's cost grows with the part count. Avoid copying large ones.
+        # Join small batches, because each part costs time in the engine. Large batches are not worth copying.
         engine.sender.send_data(self.stream_id, b"".join(batch) if size <= 2 * BATCH_BYTES else batch)
 
     def finish(self) -> None:
@@ -678,7 +678,7 @@ class Http2Call(Call):
         self._connection.schedule_flush()
 
     def fail(self, error: RpcError) -> None:
-        """End the call with an error after any sent messages, or with a Trailers-Only response."""
+        """End the call with an error. If nothing has been sent yet, this is a Trailers-Only response."""
         if self._closed:
             return
         if self._unsent_bytes:
@@ -764,7 +764,7 @@ _failures: dict[tuple[int, str, bool], PreparedHeaders] = {}
 
 
 def _failure(code: int, message: str, after_headers: bool) -> PreparedHeaders:
-    """Return trailers with an error status. Common ones are encoded once."""
+    """Return the trailers for an error status. The encoded trailers of common errors are cached."""
     key = (code, message, after_headers)
     prepared = _failures.get(key)
     if prepared is None:

@@ -1,6 +1,6 @@
-"""Plain HTTP requests over HTTP/2, passed to the handlers for HTTP/1.1.
+"""Plain HTTP requests over HTTP/2, which are passed to the same handlers as HTTP/1.1 requests.
 
-Browsers and curl use HTTP/2 over TLS, also for /health, /metrics and the JSON gateway.
+Over TLS, browsers and curl use HTTP/2 even for /health, /metrics and the JSON gateway.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Http2Request(MultiplexedRequest):
         return self._connection.client
 
     def run(self, task: asyncio.Task[None]) -> None:
-        """Set the task of the handler. It is cancelled if the client disconnects."""
+        """Record the handler's task, which is cancelled if the client disconnects."""
         self._task = task
         task.add_done_callback(self._task_done)
 
@@ -64,7 +64,7 @@ class Http2Request(MultiplexedRequest):
     # Called by the connection.
 
     def feed(self, data: bytes, end_stream: bool) -> None:
-        """Add data of the request body."""
+        """Add request body data."""
         if data:
             self.body.feed(data)
         if end_stream:

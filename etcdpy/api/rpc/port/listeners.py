@@ -36,17 +36,17 @@ if TYPE_CHECKING:
 
     Factory = Callable[[], asyncio.Protocol]
 
-# gRPC accepts messages this much over --max-request-bytes, so that the member can reject them with etcd's
-# error.
+# gRPC accepts messages up to this much larger than --max-request-bytes, so that the member can reject them
+# with etcd's error.
 GRPC_OVERHEAD_BYTES = 512 * 1024
-# The listen backlog: Linux's default limit, which Go also uses. If it overflows, a client waits a second or
-# more before each retry.
+# The listen backlog. This is Linux's default limit, which Go also uses. If the backlog overflows, a client
+# waits a second or more before each retry.
 BACKLOG = 4096
 # Initial stream window, as in etcd: the bytes that a client may send before its request is admitted.
 FIRST_WINDOW_BYTES = 65_535
-# Connection receive window: the bytes that can still arrive after backpressure is applied to its streams.
+# Connection receive window: how many bytes can still arrive after we apply backpressure to the streams.
 CONNECTION_WINDOW_BYTES = 4 * 1024 * 1024
-# The minimum memory budget for requests, and separately for responses, even on small machines.
+# The memory budgets for requests and for responses are each at least this large, even on small machines.
 HELD_BYTES_MIN = 64 * 1024 * 1024
 # The `--metrics` value that enables RPC latency histograms.
 EXTENSIVE = "extensive"
@@ -61,7 +61,7 @@ STOP_GRACE_S = 1.0
 class Listeners:
     """The client listeners of one server.
 
-    Call `bind` early, so that an unavailable address is reported first, and `start` when the server is ready.
+    Call `bind` early, so that an unavailable address is reported first. Call `start` once ready to serve.
 
     Args:
         site: the HTTP endpoints of the client port.
@@ -106,7 +106,7 @@ class Listeners:
         self.metrics_urls: list[str] = []
 
     def _report(self, error: Exception) -> None:
-        """Log that the handler of an HTTP request has failed."""
+        """Log an exception raised by an HTTP handler."""
         self._log.error("failed to answer an HTTP request", error=repr(error))
 
     async def bind(self) -> None:
@@ -151,7 +151,7 @@ class Listeners:
         return bound
 
     def _warn_without_tls(self, url: Url) -> None:
-        """Log that the TLS settings do not apply to a URL without TLS."""
+        """Warn that the TLS settings are ignored for a plaintext URL."""
         start = "scheme is http or unix while"
         if self._config.cert_file:
             message = f"{start} key and cert files are present; ignoring key and cert files"

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
 
 LOG_INTERVAL_S: Final = 10.0
-# Maximum number of throttled clients reported by name. Those with the most waiting RPCs are chosen.
+# Maximum number of throttled clients reported by name. We name the clients with the most waiting RPCs.
 NAMED_CLIENTS_MAX: Final = 3
 
 
@@ -62,7 +62,7 @@ class OverloadReport:
         """Update and log the list of slowed clients. Called about once per second.
 
         Args:
-            queued: RPCs by client that wait in other queues (scheduler or logins), not for backpressure.
+            queued: for each client, the RPCs that are waiting in the scheduler or in the login queue.
         """
         waiting = {client: list(calls) for client, calls in queued.items()}
         for need, clients in self._shared.waiting.items():

@@ -31,11 +31,11 @@ if TYPE_CHECKING:
     from etcdpy.net.http2 import Limits
 
 
-# Maximum idle connections closed at once when the connection limit is reached. Their file descriptors are
-# released with a delay.
+# The most idle connections to close at once when the connection limit is reached. Their file descriptors are
+# not released immediately.
 IDLE_CLOSED_MAX: Final = 50
 REQUEST_BYTES_MIN: Final = 128 * 1024
-# Connections with less unread data than this are not closed under memory pressure; it would free too little.
+# Under memory pressure, a connection with less unread data than this stays open: closing it frees too little.
 CLOSED_BYTES_MIN: Final = 256 * 1024
 # Stall timeout for clients that read nothing while response memory is over its limit.
 FULL_STALL_S: Final = 2.0
@@ -66,12 +66,12 @@ class PortLimits:
     """Port-wide limits. Per-protocol limits are in `http2.Limits` and `http1.limits.HttpLimits`."""
 
     connections_max: int
-    """Maximum number of connections. At the limit, a new one evicts an idle one or is closed.
+    """Maximum number of connections. At the limit, we evict an idle connection or refuse the new one.
 
     etcd is limited only by its available file descriptors.
     """
     idle_seconds_min: float = 1.0
-    """How long a connection must be idle before it can be evicted for a new one."""
+    """How long a connection must be idle before it can be evicted to make room for another."""
     receive_bytes_max: int
     """Maximum size of a received gRPC message."""
     request_bytes_total_max: int = 1024 * 1024 * 1024
@@ -135,14 +135,14 @@ class Port:
 
     @property
     def response_bytes(self) -> int:
-        """Memory of all responses that clients have not read."""
+        """The memory used by all responses that clients have not read yet."""
         return self.backpressure.memory.used
 
     def add(self, connection: PortConnection, transport: asyncio.BaseTransport) -> bool:
         """Register a new connection. Return False if the caller must close it instead.
 
-        On a full port, idle connections are evicted, so that they block neither health probes nor active
-        clients.
+        At the connection limit, idle connections are evicted, so that they cannot lock out health probes or
+        active clients.
         """
         is_full = len(self.connections) >= self.limits.connections_max
         if self._is_closing or (is_full and not self._close_idle()):
@@ -180,8 +180,8 @@ class Port:
     def accepts_requests(self, size: int) -> bool:
         """Return whether one connection may hold `size` bytes of unfinished requests.
 
-        It may if the port's total is within budget, or if `size` is at most an equal share of the budget or
-        two initial stream windows.
+        This is allowed if the port's total is within budget. Otherwise `size` must not exceed an equal share
+        of the budget or two initial stream windows, whichever is larger.
         """
         limit = self.limits.request_bytes_total_max
         return (
@@ -201,7 +201,7 @@ class Port:
 
     @property
     def unread_seconds(self) -> float:
-        """The current timeout for unread responses under memory pressure, or infinity otherwise."""
+        """The timeout for unread responses. It is infinite unless the server is under memory pressure."""
         if self.response_bytes > self.limits.response_bytes_total_max:
             return FULL_STALL_S
         return STALL_S if self.backpressure.is_short else inf
@@ -213,8 +213,8 @@ class Port:
     def enforce_response_limit(self) -> None:
         """Close the connections with the most unread data while response memory is far over its budget.
 
-        This is the last resort for responses that cannot be delayed, such as those of committed writes. The
-        clients may not have had time to read them, but otherwise the member would run out of memory.
+        This is the last resort for responses that cannot be delayed, such as responses to committed writes.
+        The clients may not have had time to read them, but the member would otherwise run out of memory.
         """
         while self.response_bytes > self.limits.response_bytes_total_max * 5 // 2:
             connections = [one for one in self.connections if isinstance(one, Connection)]

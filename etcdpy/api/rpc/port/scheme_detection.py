@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.port.port import Port
 
-# The type of a TLS record with a handshake message. No HTTP request begins with this control character.
+# The first byte of a TLS handshake record. No HTTP request begins with this control character.
 TLS_HANDSHAKE = 0x16
 
 

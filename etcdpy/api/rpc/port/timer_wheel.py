@@ -1,7 +1,7 @@
 """A timer wheel that handles the deadlines of all RPCs with a single timer.
 
-A timer per RPC would cost more than many RPCs themselves. The wheel is a ring of time slots, each with a set
-of calls. A position advances with the clock and expires the calls in the slots that it passes. Nearly all
+A separate timer would often cost more than the RPC itself. The wheel is a ring of time slots, each holding a
+set of calls. A cursor advances with the clock and expires the calls in each slot that it passes. Nearly all
 calls finish and are removed before their deadline. Deadlines more than one revolution ahead are kept in a
 separate set, which is checked once per revolution. A call may expire up to one slot late, but never early.
 """

@@ -1,13 +1,13 @@
-"""The client port's TLS layer, which acts as protocol for the socket and as transport for a `Connection`.
+"""The client port's TLS layer. It is the socket's asyncio protocol, and the transport for a `Connection`.
 
-The TLS support in asyncio and uvloop hides a connection until its handshake completes, so unfinished
-handshakes could be neither counted nor timed out. The two event loops also behave differently. This layer
-registers a connection with the port as soon as it is accepted. OpenSSL works on two memory buffers, for
-incoming and outgoing data. A `Connection` is created after the handshake.
+The TLS support in asyncio and uvloop hides a connection until its handshake completes, so we could not count
+unfinished handshakes or time them out. The two event loops also behave differently. This layer registers a
+connection with the port as soon as it is accepted. OpenSSL works on two memory buffers, for incoming and
+outgoing data. A `Connection` is created after the handshake.
 
 A handshake takes one or two milliseconds, and thousands may start at once. New handshakes therefore wait in a
-`CallerQueue`, where clients that disconnect cost nothing. Once the server has answered the ClientHello, the
-rest of the handshake bypasses the queue, so that the work already done is not wasted.
+`CallerQueue`, so no work is spent on clients that give up while queued. Once the server has answered the
+ClientHello, the rest of the handshake bypasses the queue, so that the work already done is not wasted.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.tls import ServerTls
     from etcdpy.config.logs.logger import Logger
 
-# Rejections logged per second. Anyone can cause them, so they must not fill the log.
+# Maximum rejections logged per second. Anyone can cause a rejection, and must not be able to flood the log.
 REJECTIONS_LOGGED_PER_S = 10
 # Accepting connections takes priority over handshakes for this long. uvloop accepts one connection per
-# iteration. With a handshake in every iteration, a connection storm would pile up in the kernel's FIFO queue,
-# along with clients that have already given up.
+# iteration. If every iteration also ran a handshake, a burst of connections would pile up in the kernel's
+# FIFO queue, including connections from clients that have already given up.
 ACCEPT_S = 0.003
 RECORD_BYTES = 16 * 1024
 # Maximum bytes that encryption adds to a TLS record.
@@ -58,7 +58,7 @@ class TlsListener:
         self._has_accepted = False
 
     def new_transport(self) -> TlsTransport:
-        """Return the protocol of a new connection; the factory for `create_server`."""
+        """Return the protocol object for a new connection. This is the factory for `create_server`."""
         self._has_accepted = True
         return TlsTransport(self)
 
@@ -74,7 +74,7 @@ class TlsListener:
         self.port.loop.call_soon(self._accept_others, None)
 
     def _accept_others(self, until: float | None) -> None:
-        """Delay the next handshake while connections arrive, for at most `ACCEPT_S`."""
+        """Delay the next handshake by up to `ACCEPT_S` as long as new connections keep arriving."""
         loop = self.port.loop
         until = until or loop.time() + ACCEPT_S
         if self._has_accepted and loop.time() < until:
@@ -105,7 +105,7 @@ class TlsListener:
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """One TLS connection. After the handshake, its `Connection` replaces it in the port's registry."""
+    """One TLS connection. After the handshake, a `Connection` replaces this object in the port's registry."""
 
     __slots__ = (
         "_closed_at",
@@ -135,7 +135,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._protocol: Any = None  # None during the handshake
         self._is_reading = True
         self._encrypted = b""
-        """Data from the socket that was not decrypted yet."""
+        """Data from the socket that has not been decrypted yet."""
         self._is_waiting = False
         """Whether `_continue` is scheduled. Reading is paused until it runs."""
         self._empty_records = 0
@@ -153,7 +153,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.abort()
 
     def data_received(self, data: bytes) -> None:
-        """Decrypt data, or continue the handshake with it."""
+        """Decrypt received data, or pass it to the handshake."""
         self._encrypted += data
         if self._protocol is not None:
             self._decrypt()
@@ -162,8 +162,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         elif self._has_answered:
             self._continue_later(self._listener.port.work.run)
         else:
-            # Keep reading unless the ClientHello is unusually large, because only a read detects a
-            # disconnect.
+            # Keep reading, because that is the only way to detect a disconnect. Pause only if the ClientHello
+            # is unusually large.
             if len(self._encrypted) > RECORD_BYTES:
                 self._raw.pause_reading()
             if self not in self._listener.waiting:
@@ -309,11 +309,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     @property
     def idle_since(self) -> float:
-        """The event loop time at which the connection was accepted, plus its time in the handshake queue."""
+        """The event loop time when the connection was accepted, plus the time it spent queued."""
         return self._opened_at
 
     def tick(self, now: float) -> None:
-        """Check the timeouts of the handshake and of closing."""
+        """Enforce the handshake timeout and the closing timeout."""
         limits = self._listener.port.limits
         if self in self._listener.waiting:
             return
@@ -354,7 +354,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.abort()
 
     def is_closing(self) -> bool:
-        """Return whether nothing more can be written."""
+        """Return whether the connection is closing or closed, so that nothing more can be written."""
         return self._closed_at is not None or self._raw.is_closing()
 
     def pause_reading(self) -> None:

@@ -109,8 +109,8 @@ class Auth(Service):
 def _check_new_name(name: str) -> None:
     """Reject a name that is too long for a bbolt key. It would break snapshots and crash etcd members.
 
-    The check runs before proposing, not when applying, because members on earlier releases would otherwise
-    diverge.
+    The check runs before the request is proposed. If it ran when the entry is applied, members on earlier
+    releases would diverge.
     """
     if len(encode_name(name)) > KEY_BYTES_MAX:
         raise NameTooLong(f"etcdserver: user or role name is longer than {KEY_BYTES_MAX} bytes")

@@ -39,8 +39,8 @@ class Service:
     def check_room_to_delete(self, call: Call, request: DeletingRequest) -> None:
         """Raise NoRoomToDelete if the caller may delete the keys, but there is too little free disk space.
 
-        The check is skipped for callers without permission, because its error would reveal information about
-        the keys. Their request is proposed as in etcd, and fails when it is applied.
+        The check is skipped for callers without permission, because the error would reveal information about
+        the keys. As in etcd, such a request is proposed anyway, and fails when it is applied.
         """
         member = self._member
         if not member.state.auth.is_enabled or may_delete(member, call, request):
@@ -74,7 +74,7 @@ class Service:
             member.propose(kind, data, applied, info)
 
     def send_result(self, call: Call, result: Result) -> None:
-        """Send a result's response with its revision in the header, or fail the call with its error."""
+        """Send the response in `result`, with a header for its revision. If it is an error, fail the call."""
         if result.error is not None:
             call.fail(to_rpc_error(result.error))
             return

@@ -50,7 +50,7 @@ class Cluster(Service):
             read()
 
     def _change(self, request_type: type[Any], call: Call, data: bytes) -> None:
-        """Add a member, remove it for good, replace its peer URLs, or turn a learner into a voter."""
+        """Add a member, remove it permanently, replace its peer URLs, or promote a learner to a voter."""
         request = decode_request(request_type, data)
         check_admin(self._member, call)
         token = (token_of(call) or "") if self._member.state.auth.is_enabled else ""

@@ -1,8 +1,8 @@
 """The Election service (v3electionpb.Election): leader elections and the values that leaders publish.
 
 An election is a lock with a value. Each candidate writes a key under the election's name. The owner of the
-oldest key is the leader, and that key's value is the value it proclaims. A leader is identified by its key
-and the key's create revision, so a former leader cannot act through a key that was deleted and recreated.
+oldest key is the leader, and the key holds the value that the leader proclaims. A leader is identified by its
+key and the key's create revision, so a former leader cannot use a key that was deleted and recreated.
 """
 
 from __future__ import annotations
@@ -205,9 +205,9 @@ class _CampaignCall:
 class _ObserveCall:
     """One Observe RPC, which streams the leader's proclaimed values and follows leader changes.
 
-    Each watch starts at the revision after the last one sent, so no value of an observed leader is lost. A
-    leader that comes and goes between a deletion and the next read is missed. The client's backpressure
-    applies to the watch.
+    Each watch starts right after the last revision sent, so the client sees every value of a leader that it
+    is observing. It can miss a leader that is elected and gone between a deletion and our next read. The
+    client's backpressure applies to the watch.
     """
 
     def __init__(self, client: InternalClient, call: Call, prefix: bytes) -> None:

@@ -1,6 +1,6 @@
 """The gRPC health service (grpc.health.v1.Health): reports whether the server accepts calls.
 
-There is one status, that of the server as a whole, under the service name "".
+There is a single status for the whole server, reported under the empty service name.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ class Health:
         call.reply(HealthListResponse(statuses={"": self._status()}).SerializeToString())
 
     def watch(self, call: Call, data: bytes) -> None:
-        """Send the current status and each change.
+        """Send the current status, and then every change to it.
 
-        The stream of an unknown service stays open, because the protocol allows the service to be added
+        The stream stays open even for an unknown service, because the protocol allows services to appear
         later.
         """
         if decode_request(HealthCheckRequest, data).service:

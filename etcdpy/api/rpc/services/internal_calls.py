@@ -41,7 +41,7 @@ class InternalCall(Call):
     def __init__(
         self, path: str, caller: Call, on_response: Callable[[bytes], None], on_error: OnError
     ) -> None:
-        """Create an internal call that inherits the metadata and deadline of the client's `caller`."""
+        """Create an internal call that inherits the metadata and deadline of `caller`, the client's RPC."""
         super().__init__(path, caller.metadata, caller.peer, caller.deadline, caller.client)
         self.caller = caller
         self._on_response = on_response
@@ -63,7 +63,7 @@ class InternalCall(Call):
             if on_cancel is not None:
                 on_cancel()
 
-    # The interface of Call, used by the called service.
+    # The `Call` methods, used by the service that handles this call.
 
     def reply(self, message: bytes) -> None:
         """Receive the response of a unary call."""
@@ -82,7 +82,7 @@ class InternalCall(Call):
         if self._closed:
             return
         self._closed = True
-        # Break the reference cycles with the calling and the called service.
+        # Break the reference cycles between this call and both services.
         self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
         del self._on_response, self._on_error
 
@@ -170,7 +170,7 @@ class InternalClient:
         on_events: Callable[[pb.WatchResponse], None],
         on_error: OnError,
     ) -> InternalCall:
-        """Start one watch. `on_error` is called when it ends; cancel the returned call to stop it."""
+        """Start a watch. Cancel the returned call to stop it. If the watch fails, `on_error` runs."""
 
         def received(response: pb.WatchResponse) -> None:
             if response.canceled:
@@ -190,7 +190,7 @@ class InternalClient:
 
 
 class DeletionWait:
-    """Waits until all keys of a prefix that were created before a revision have been deleted.
+    """Waits for the deletion of all keys under a prefix that were created before a given revision.
 
     Only the newest of these keys is watched, so that each deletion wakes one waiter.
     """
@@ -242,7 +242,7 @@ class DeletionWait:
 
 
 def key_prefix(name: bytes) -> bytes:
-    """Return the prefix of all keys of a lock or an election."""
+    """Return the key prefix for a lock or an election."""
     return name + b"/"
 
 
@@ -252,7 +252,7 @@ def key_of_lease(name: bytes, lease_id: int) -> bytes:
 
 
 def prefix_range(prefix: bytes, order: pb.RangeRequest.SortOrder) -> pb.RangeRequest:
-    """Return a request for the oldest (ASCEND) or the newest (DESCEND) key of a prefix."""
+    """Return a request for the oldest (ASCEND) or the newest (DESCEND) key under a prefix."""
     return pb.RangeRequest(
         key=prefix,
         range_end=prefix_end(prefix),
@@ -263,7 +263,7 @@ def prefix_range(prefix: bytes, order: pb.RangeRequest.SortOrder) -> pb.RangeReq
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Return the `range_end` for a key prefix, which must end with a slash."""
+    """Return the `range_end` for a key prefix. The prefix must end with a slash."""
     assert prefix.endswith(b"/"), prefix
     return prefix[:-1] + b"0"
 

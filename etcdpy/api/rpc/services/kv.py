@@ -96,7 +96,7 @@ class KV(Service):
         self.propose(call, "delete_range", request)
 
     def compact(self, call: Call, data: bytes) -> None:
-        """Discard revisions older than the given one."""
+        """Discard all history before the requested revision."""
         check_admin(self._member, call)
         self.propose(call, "compaction", decode_request(CompactionRequest, data))
 
@@ -204,7 +204,7 @@ class KV(Service):
             self.send_result(call, result)
 
     def _run_read(self, call: Call, read: Callable[[], None], *, is_serializable: bool) -> None:
-        """Run a potentially slow read in the scheduler, after confirming it if it is linearizable."""
+        """Run a potentially slow read in the scheduler. A linearizable read is confirmed first."""
         step = partial(self._member.work.run, partial(run_read, call, read), call.client)
         if is_serializable:
             step()

@@ -1,6 +1,6 @@
 """The Lease service (etcdserverpb.Lease): grants, revokes, renews and lists leases.
 
-Grants and revocations are proposed. Only the leader knows the remaining time of a lease.
+Grants and revocations go through Raft. Only the leader knows the remaining TTL of a lease.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 # Reading from a keepalive stream pauses when queued renewals or unsent response bytes reach these limits.
 QUEUED_RENEWALS_MAX: Final = 128
 PENDING_BYTES_MAX: Final = 128 * 1024
-# Maximum renewals per stream in flight to the leader. At a 50 ms round trip, this allows 2,500 per second.
+# Maximum renewals that one stream may have in flight to the leader: 2,500 per second at a 50 ms round trip.
 RUNNING_RENEWALS_MAX: Final = 128
-# Maximum renewals per stream, running or finished, that are held back to keep responses in order.
+# Maximum running or finished renewals that one stream holds back to keep its responses in order.
 HELD_REPLIES_MAX: Final = 2048
 
 
@@ -80,11 +80,11 @@ class Lease(Service):
         self.propose(call, "lease_revoke", request)
 
     def keep_alive(self, call: Call, data: bytes) -> None:
-        """Renew a lease for each message of the stream."""
+        """Renew a lease for each message on the stream."""
         _KeepAliveStream(self._member, self.header, call).start()
 
     def time_to_live(self, call: Call, data: bytes) -> None:
-        """Respond with the remaining time of a lease and, if requested, its keys."""
+        """Respond with the remaining TTL of a lease, and with its keys if they were requested."""
         request = decode_request(LeaseTimeToLiveRequest, data)
         member = self._member
         check_user(member, call)
@@ -120,7 +120,7 @@ class Lease(Service):
         self.send_result(call, result)
 
     def leases(self, call: Call, data: bytes) -> None:
-        """Respond with the ids of all leases that this member has applied."""
+        """Respond with the ids of all leases in this member's applied state."""
         member = self._member
         check_user(member, call)
         call.client.read_in_turn(call, partial(self._list_leases, call, data))
@@ -165,7 +165,7 @@ class Lease(Service):
 
 
 class _Reply:
-    """A slot for one renewal's response in the stream's order. It is empty until the renewal completes."""
+    """A placeholder in the response queue for one renewal. It is empty until the renewal completes."""
 
     __slots__ = ("data", "error")
 
@@ -261,7 +261,7 @@ class _KeepAliveStream:
         )
 
     def _awaits_keys(self) -> bool:
-        """Return whether lease keys, which permission checks need, are still loading from a snapshot."""
+        """Return whether permission checks must wait for the leases' keys to be loaded from a snapshot."""
         state = self._member.state
         if not (state.lessor.is_loading and state.auth.is_enabled):
             return False
@@ -295,7 +295,7 @@ class _KeepAliveStream:
             call.send(encode_renewal(header, lease_id, ttl))
 
     def _renew_later(self, lease_id: int, header: bytes) -> None:
-        """Renew a lease that this member cannot renew immediately, usually because it is not the leader."""
+        """Renew a lease asynchronously. This is usually needed because this member is not the leader."""
         reply = _Reply()
         self._replies.append(reply)
         self._running += 1

@@ -61,8 +61,8 @@ class _Acquisition:
     """One Lock RPC.
 
     If the caller cancels while waiting, its key is deleted. There is one exception: if the caller supplied
-    the lease and cancels before the key's revision is known, the key stays until the lease ends. The caller
-    may already have retried, and the retry uses the same key.
+    the lease and cancels before the key's revision is known, the key stays until the lease ends. This is
+    because the caller may already have retried, and the retry uses the same key.
     """
 
     def __init__(self, client: InternalClient, call: Call, request: LockRequest) -> None:
@@ -72,7 +72,7 @@ class _Acquisition:
         self._key = b""
 
     def start(self, lease_id: int) -> None:
-        """Write the waiter's key, unless it exists, and read the key of the holder."""
+        """Create the waiter's key if it does not exist, and read the lock holder's key."""
         name = self._request.name
         self._key = key = key_of_lease(name, lease_id)
         put = pb.RequestOp(request_put=pb.PutRequest(key=key, lease=lease_id))

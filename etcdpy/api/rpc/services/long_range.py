@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 class LongRange(LargeResponse):
     """Reads the rest of a large range in steps and sends the response.
 
-    While reading, this object is a placeholder for its response in the range cache. A write to the range
-    evicts it, so as long as it is cached, identical requests can wait for its response. If it is still cached
-    at the end, the response replaces it.
+    During the read, this object sits in the range cache as a placeholder for the response. Any write to the
+    range evicts the placeholder, so identical requests that find it can safely wait for the same response. If
+    the placeholder is still cached when the read ends, the response takes its place.
 
     Attributes:
         followers: callbacks of identical requests. Each receives the response, or None if the request must

@@ -44,7 +44,7 @@ class Maintenance(Service):
     """Handles maintenance RPCs for this member and its data."""
 
     def __init__(self, member: MemberView, health: Health | None = None) -> None:
-        """Create the service; `health` reports NOT_SERVING during defragmentations."""
+        """Create the service. If `health` is given, it reports NOT_SERVING during defragmentation."""
         super().__init__(member)
         self._health = health
 
@@ -81,7 +81,7 @@ class Maintenance(Service):
         call.reply(self.header(member.state.store.revision) + member.status())
 
     def defragment(self, call: Call, data: bytes) -> None:
-        """Return unused space of the backend to the file system."""
+        """Release the backend's unused space to the file system."""
         check_admin(self._member, call)
         health = self._health
 
@@ -156,7 +156,7 @@ class Maintenance(Service):
 
 
 def _snapshot_error(error: Exception) -> RpcError:
-    if isinstance(error, OSError):  # `SnapshotAborted`
+    if isinstance(error, OSError):  # the error is a `SnapshotAborted`
         return RpcError(Code.RESOURCE_EXHAUSTED, f"etcdserver: {error}")
     return to_rpc_error(error)
 

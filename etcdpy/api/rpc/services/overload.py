@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Overload(Service):
-    """Lists throttled clients by user and address, which are too sensitive for the public metrics."""
+    """Lists throttled clients by user and address. These details are too sensitive for the public metrics."""
 
     def methods(self) -> list[Method]:
         return [Method("/etcdpy.Overload/SlowedClients", Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS)]

@@ -46,7 +46,7 @@ RESPONSE_KEYS_MAX: Final = 1 << 16
 # Reading pauses above this many unsent bytes, until the client has received some of them.
 PENDING_BYTES_MAX: Final = 1 << 20
 CHUNK_BYTES: Final = 1 << 18
-# Smaller step sizes, used for clients that may not buffer responses (see `Client.may_buffer`).
+# Smaller step sizes, used when a client's responses must not be buffered (see `Client.may_buffer`).
 LEAN_CHUNK_BYTES: Final = 16 * 1024
 LEAN_ROWS: Final = 128
 # Estimated memory of one index entry held by a reader, including its key.
@@ -62,8 +62,8 @@ class PagedRead:
 
     Args:
         on_read: called with True once everything has been read, or with False if the RPC ends earlier.
-        may_wait: whether the read may wait for memory. False for the response of a committed write, which a
-            compaction could otherwise destroy during the wait.
+        may_wait: whether the read may wait for memory. False when responding to a committed write, because a
+            compaction during the wait could discard the data for the response.
     """
 
     def __init__(
@@ -114,7 +114,7 @@ class PagedRead:
             on_read(success)
 
     def _schedule(self, step: Callable[[], None]) -> None:
-        """Run a step in the member's scheduler. Does nothing if one is scheduled already."""
+        """Run a step in the member's scheduler. Does nothing if a step is already scheduled."""
         if not self._is_scheduled:
             self._is_scheduled = True
             self._client.running_reads += 1
@@ -259,8 +259,8 @@ class LargeResponse(PagedRead):
         measured = self._unmeasured[0]
         self._add(measured, measured.reader.read())
         if measured.reader.at_end:
-            # Keep sorted results only for a single range that will not wait for memory. A Txn may have many
-            # sorted ranges, and only one at a time should be in memory.
+            # Keep the sorted results only if this is the only range and it will not wait for memory. A Txn
+            # may have many sorted ranges, and only one of them should be in memory at a time.
             measured.reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
             self._unmeasured.popleft()
         if self._unmeasured:

@@ -37,9 +37,9 @@ if TYPE_CHECKING:
 class RangeCall:
     """One Range RPC. Sends the response and records the read and request durations.
 
-    If `request` is None, the current value of `key` is read. The size of a response is unknown until it has
-    been read. If the client is not admitted for a large read, only a small amount is read at first. If that
-    does not complete the response, the RPC waits for admission and starts over.
+    If `request` is None, the current value of `key` is read. The size of a response is not known in advance,
+    so if backpressure does not allow a large read, we read only a small amount at first. If that does not
+    complete the response, the RPC waits for admission and starts over.
     """
 
     __slots__ = ("_arrived", "_began", "_call", "_is_admitted", "_key", "_member", "_request", "_service")
@@ -218,7 +218,7 @@ def _range_cache_key(request: RangeRequest) -> CacheKey | None:
 
 
 def run_read(call: Call, read: Callable[[], None], error: Exception | None = None) -> None:
-    """Run `read` and fail the RPC if it raises. If `confirm_read` passed an `error`, fail instead."""
+    """Run `read`, and fail the RPC if it raises. If `error` is set, fail the RPC without reading."""
     if call.closed:
         return
     if error is not None:

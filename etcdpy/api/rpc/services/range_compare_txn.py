@@ -1,4 +1,4 @@
-"""Evaluates a read-only Txn with range compares in several steps, at the revision at which it started."""
+"""Evaluates a read-only Txn with range compares in several steps, all at the Txn's starting revision."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class RangeCompareTxn(PagedRead):
         except Compacted:
             if self._reader.revision >= self._store.compact_revision:
                 raise
-            self._begin()  # the revision was compacted between two steps: start again at the current one
+            self._begin()  # compacted between two steps: start again at the current revision
 
     def _respond(self, *, succeeded: bool) -> None:
         self._steps.close()

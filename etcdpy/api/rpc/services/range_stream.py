@@ -28,9 +28,9 @@ CHUNK_KEYS_MAX: Final = 1024
 class RangeStream(PagedRead):
     """One RangeStream RPC. As in etcd, only the last message has the header, `count` and `more`.
 
-    Given a sort target without a sort order, etcd sorts each message separately, so a multi-message response
-    repeats and skips keys. We send such a response in key order instead, and sort it only if it fits in the
-    first chunk.
+    If a request has a sort target but no sort order, etcd sorts each message separately, so a multi-message
+    response repeats some keys and skips others. We sort such a response only if it fits in the first chunk,
+    and otherwise send it in key order.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class RangeStream(PagedRead):
         self._schedule_chunk(self._send)
 
     def _read(self) -> list[bytes]:
-        """Return the next chunk of key-values, or an empty list if it needs more steps.
+        """Return the next chunk of key-values, or an empty list if reading it takes more steps.
 
         As in etcd, the metrics count each chunk as one range.
         """

@@ -23,7 +23,7 @@ class Usage(Service):
         return [Method("/etcdpy.Usage/Scan", Kind.SERVER_STREAM, self.scan, OnLearner.ALWAYS)]
 
     def scan(self, call: Call, data: bytes) -> None:
-        """Send the progress of a scan, then its report."""
+        """Run a scan. Stream progress updates, followed by the report."""
         request = decode_request(UsageRequest, data)
         check_admin(self._member, call)
         try:

@@ -4,9 +4,9 @@ The watch hub encodes events once for all watchers. A response consists of a hea
 encoded events; streams that use the same watch ID share the whole response.
 
 Events are not queued for slow clients. While a stream has too many unsent bytes, or the server is low on
-memory, `deliver` refuses events and the hub remembers each watcher's position. The stream tells the hub to
-resume once it can send again. Responses to requests cannot be refused, so the stream stops reading requests
-while it is backed up.
+memory, `deliver` refuses events and the hub remembers each watcher's position. When the stream can send
+again, it resumes delivery from the hub. The responses to a client's requests cannot be deferred in this way,
+so a backed-up stream stops reading requests.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch import Watcher
     from etcdpy.state.mvcc.watch_events import EncodedEvents
 
-# A client with more unsent bytes than this counts as slow. The value is several typical flow-control windows,
-# but small compared with the largest response.
+# A client with more unsent bytes than this counts as slow. This is several times the typical flow-control
+# window, but small compared with the largest response.
 PENDING_BYTES_MAX: Final = 1024 * 1024
 # etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 
-# Event batches above this size are shared, not copied per response. It is below any fragment size.
+# Event batches above this size are shared, not copied per response. The fragment size is always larger.
 COPIED_BYTES_MAX: Final = SMALL_BYTES
 # Event batches above this size are sent as parts, because joining them would take over a millisecond.
 JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
@@ -198,7 +198,7 @@ class WatchStream:
             self._hub.request_progress(self._watchers.values(), self._answer_progress)
 
     def _answer_progress(self, revision: int | None) -> None:
-        """Answer a progress request. Requests that arrived in the meantime share one further response."""
+        """Answer a progress request. Any that arrived in the meantime get a single additional response."""
         has_more, self._progress_requests = self._progress_requests > 1, 0
         if revision is not None:
             self._send_revision(WatchResponse(watch_id=INVALID_WATCH_ID), revision)
@@ -212,7 +212,7 @@ class WatchStream:
         self._times.controls_s.observe(self._clock() - started)
 
     def _send_revision(self, response: WatchResponse, revision: int) -> None:
-        """Send a response without events, with the revision that the watcher has reached."""
+        """Send a response that has no events and reports the revision that the watcher has reached."""
         started = self._clock()
         self._send(response, revision)
         self._times.responded(self._clock() - started)
@@ -243,7 +243,7 @@ class WatchStream:
         return True
 
     def _has_memory(self, events: EncodedEvents) -> bool:
-        """Return whether the events fit in the memory budget. If not, arrange to resume delivery later."""
+        """Return whether the events fit in the memory budget. If they do not, schedule a later delivery."""
         call, size = self._call, events.size
         if size > COPIED_BYTES_MAX:
             size = call.memory_of(size, events.largest_part)

@@ -19,7 +19,7 @@ from etcdpy.proto.etcdserver_pb2 import Request
 PREFIX = "/v2/keys"
 # Go's size limit for form bodies.
 FORM_BYTES_MAX = 10 * 1024 * 1024
-# Deeper directories could not be listed, and Python's JSON parser could not read them from a snapshot.
+# A deeper directory tree could not be listed, and Python's JSON parser could not read it from a snapshot.
 DEPTH_MAX = 100
 UINT64_MAX = 2**64 - 1
 
@@ -133,5 +133,5 @@ def _parse_form(text: str) -> dict[str, str]:
 
 
 def _int64(number: int) -> int:
-    """Wrap a number like Go's int64. A TTL of centuries overflows to a past time, which means no TTL."""
+    """Wrap around like Go's int64. A TTL of centuries overflows into the past, which means no TTL."""
     return (number + 2**63) % 2**64 - 2**63

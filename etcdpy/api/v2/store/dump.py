@@ -37,7 +37,7 @@ INDEX_MIN = 1
 
 
 def dump(cluster: ClusterState, store: V2Store) -> bytes:
-    """Return the data of a raft snapshot."""
+    """Encode the membership and the v2 store as the data of a Raft snapshot."""
     trees = {node.name: _encode_tree(node) for node in store.directories}
     return store_json(cluster, trees, max(store.index, INDEX_MIN), _history_fields(store))
 

@@ -35,7 +35,7 @@ class MalformedEvent(ValueError):
 
 @dataclass(slots=True)
 class NodeView:
-    """The state of a key at one index. `value` is None for a directory, `expire_ns` is 0 without a TTL."""
+    """A key's state at one index. `value` is None for a directory. `expire_ns` is 0 if there is no TTL."""
 
     key: str
     modified_index: int
@@ -154,7 +154,7 @@ def seconds_left(expire_ns: int, now_ns: int) -> int:
 
 
 def format_time(time_ns: int) -> str:
-    """Return a time in the format of RFC 3339, in UTC and without trailing zeros."""
+    """Format a time as RFC 3339, in UTC and without trailing zeros."""
     seconds, nanoseconds = divmod(time_ns, SECOND_NS)
     text = (_EPOCH + timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%S")
     decimals = f".{nanoseconds:09}".rstrip("0") if nanoseconds else ""

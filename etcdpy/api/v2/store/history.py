@@ -1,6 +1,6 @@
 """The last thousand events of the v2 store, for watchers that start at a past index.
 
-Each index of the store has exactly one event, so the position of an index in the history can be computed.
+There is exactly one event per store index, so an event's position in the history follows from its index.
 """
 
 from __future__ import annotations

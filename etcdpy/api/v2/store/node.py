@@ -8,8 +8,8 @@ from etcdpy.api.v2.store.events import NodeView, seconds_left
 class Node:
     """A key or a directory.
 
-    `children` is None for a key, `expire_ns` is 0 without a TTL, and `row` is the number of its row in the
-    bucket.
+    `children` is None for a key. `expire_ns` is 0 if there is no TTL. `row` is the node's row number in the
+    backend bucket.
     """
 
     __slots__ = (
@@ -48,7 +48,7 @@ class Node:
     def view(self, now_ns: int, *, recursive: bool = False, is_sorted: bool = False) -> NodeView:
         """Return the current state of the node.
 
-        With `recursive` it includes all descendants that are not hidden.
+        With `recursive`, the result includes all descendants that are not hidden.
         """
         view = NodeView(self.path, self.modified_index, self.created_index)
         if self.expire_ns:
@@ -63,7 +63,7 @@ class Node:
         return view
 
     def list_children(self, now_ns: int, *, recursive: bool, is_sorted: bool) -> list[NodeView]:
-        """Return the children of a directory, without hidden ones (names that start with `_`)."""
+        """Return the children of a directory, except hidden nodes (whose names start with `_`)."""
         assert self.children is not None, f"{self.path} is not a directory"
         nodes = [
             child.view(now_ns, recursive=recursive, is_sorted=is_sorted)

@@ -28,7 +28,8 @@ ROOTS = ("/0", "/1")
 _READ_ONLY = frozenset(("/", *ROOTS))
 # An expiration before the year 2000 means no expiration, as in etcd.
 EXPIRE_NS_MIN = 946_684_800 * SECOND_NS
-# Each key refresh leaves a stale deadline in the heap. Above this surplus, the heap is rebuilt.
+# Each key refresh leaves a stale deadline in the heap. The heap is rebuilt when the stale deadlines outnumber
+# the live deadlines by more than this.
 STALE_DEADLINES_MAX = 1000
 
 
@@ -64,7 +65,7 @@ class V2Store:
 
     @property
     def directories(self) -> list[Node]:
-        """The root directories other than the membership directory: client keys and etcd's internal data."""
+        """The top-level directories, except for membership data. They hold client keys and etcd's data."""
         return [node for name, node in sorted((self._root.children or {}).items()) if name != "0"]
 
     # Reading.
@@ -79,7 +80,7 @@ class V2Store:
             try:
                 view.nodes = node.list_children(now_ns, recursive=recursive, is_sorted=is_sorted)
             except RecursionError:
-                # Only Go members allow clients to create such directories.
+                # Clients can create such deep directories only through an etcd member.
                 raise StoreFault(f"{path} is nested too deeply to be listed") from None
         return V2Event(V2Action.GET, view, etcd_index=self.index)
 
@@ -134,7 +135,7 @@ class V2Store:
     def create(
         self, path: str, value: str, *, is_dir: bool = False, unique: bool = False, expire_ns: int = 0
     ) -> V2Event:
-        """Create a key. With `unique`, the key is created inside `path` and named by its index."""
+        """Create a key. With `unique`, the key is created inside `path` and named after its index."""
         with self.stats.counting("create"):
             if unique:
                 path = f"{path}/{self.index + 1:020}"
@@ -177,7 +178,7 @@ class V2Store:
         return self._replace_value(V2Action.COMPARE_AND_SWAP, node, new_value, expire_ns, refresh)
 
     def delete(self, path: str, *, is_dir: bool = False, recursive: bool = False) -> V2Event:
-        """Delete a key. `is_dir` also allows an empty directory, and `recursive` allows any directory."""
+        """Delete a key. With `is_dir` it may be an empty directory, and with `recursive` any directory."""
         path = normalize_path(path)
         self._check_writable(path, "delete")
         with self.stats.counting("delete"):
@@ -199,7 +200,7 @@ class V2Store:
         return self._remove(V2Action.COMPARE_AND_DELETE, node)
 
     def delete_expired(self, cutoff_ns: int) -> list[V2Event]:
-        """Delete all keys that have expired at the given time, in the order of their expiration."""
+        """Delete all keys that have expired by `cutoff_ns`, in order of expiration."""
         events = []
         while self._deadlines:
             expire_ns, _, _, node = self._deadlines[0]
@@ -275,7 +276,7 @@ class V2Store:
         raise V2Error(V2Code.TEST_FAILED, cause, self.index)
 
     def _ensure_directory(self, path: str) -> Node:
-        """Return a directory. Create it and its parents if they do not exist."""
+        """Return the directory at `path`, creating it and its parents if they do not exist."""
         node = self._root
         for name in path.split("/")[1:]:
             if not name:
@@ -383,5 +384,5 @@ class V2Store:
 
 
 def normalize_path(path: str) -> str:
-    """Remove repeated slashes, dots and a trailing slash from a path."""
+    """Resolve `.` and `..` in a path, and remove repeated and trailing slashes."""
     return posixpath.normpath("/" + path.lstrip("/"))

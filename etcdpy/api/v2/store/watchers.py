@@ -21,7 +21,7 @@ PENDING_EVENTS_MAX = 100
 
 
 def _do_nothing() -> None:
-    """Default callback."""
+    """Do nothing. This is the default `on_event` callback."""
 
 
 @dataclass(slots=True, eq=False)
@@ -71,7 +71,7 @@ class Watchers:
         self.count += 1
 
     def remove(self, watcher: V2Watcher) -> None:
-        """Remove a watcher. Does nothing if it has been removed before."""
+        """Remove a watcher. Does nothing if it has already been removed."""
         watchers = self._by_key.get(watcher.key, [])
         if watcher in watchers:
             watchers.remove(watcher)
