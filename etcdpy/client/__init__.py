@@ -19,9 +19,9 @@ failover and retries, and `results` converts the response.
 Invariants:
 
 - Each operation is written once, as a coroutine that awaits only its transport, and serves both clients.
-- A write that may have taken effect is sent again only if its conditions make that harmless. Otherwise its
-  error has `maybe_applied`.
-- A watch loses and repeats no event. A lease or lock never counts as held after the cluster has expired it.
+- A write that may have taken effect is sent again only if its conditions make that harmless. Otherwise the
+  call raises an error with `maybe_applied` set.
+- A watch never loses or repeats an event. A lease or lock never counts as held once it has expired.
 - Nothing here imports the server, its configuration or its logging.
 
 Names are imported on first use (PEP 562), so a program such as `etcdpyctl` loads only the parts that it

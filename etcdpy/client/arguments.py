@@ -1,4 +1,4 @@
-"""Validates timeouts and TTLs, so that mistakes raise a clear error in the caller."""
+"""Validates timeouts and TTLs, so that an invalid argument raises a clear error at the call site."""
 
 from __future__ import annotations
 

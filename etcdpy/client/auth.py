@@ -31,7 +31,7 @@ class Permission:
 
 @dataclass(slots=True)
 class AuthStatus:
-    """Whether authentication is enabled; the revision counts changes of users, roles and permissions."""
+    """Whether authentication is enabled. `auth_revision` counts changes to users, roles and permissions."""
 
     enabled: bool
     auth_revision: int
@@ -40,7 +40,7 @@ class AuthStatus:
 class AuthCalls(Calls):
     """The Auth service. While authentication is enabled, its RPCs require the root role.
 
-    The exception is `user_get` for the caller's own user.
+    The one exception is that users can call `user_get` on themselves.
     """
 
     @sync_or_async
@@ -61,7 +61,7 @@ class AuthCalls(Calls):
 
     @sync_or_async
     async def user_add(self, name: str, password: str | None) -> None:
-        """Add a user. A user without a password can log in only with a client certificate in that name."""
+        """Add a user. A user without a password can log in only with a client certificate issued to them."""
         options = auth_pb2.UserAddOptions(no_password=password is None)
         await self._send(
             rpcs.USER_ADD, pb.AuthUserAddRequest(name=name, password=password or "", options=options)
@@ -84,7 +84,7 @@ class AuthCalls(Calls):
 
     @sync_or_async
     async def user_change_password(self, name: str, password: str) -> None:
-        """Change a user's password. That user's clients need the new password for their next token."""
+        """Change a user's password. That user's clients need the new password to get their next token."""
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
         await self._send(rpcs.USER_CHANGE_PASSWORD, request)
 

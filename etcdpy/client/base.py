@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class Calls:
-    """Passes requests to the `Caller`. `within`, `at` and `namespace` return copies with other defaults."""
+    """Passes requests to the `Caller`. `within`, `at` and `namespace` return reconfigured copies."""
 
     _caller: Caller
     _timeout: Timeout = DEFAULT
@@ -34,7 +34,7 @@ class Calls:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The endpoints, starting with the current one. Includes those added by `follow_members`."""
+        """The endpoints, including any added by `follow_members`. The current endpoint comes first."""
         return self._caller.endpoints
 
     def within(self, timeout: float | None) -> Self:
@@ -53,14 +53,14 @@ class Calls:
         return view
 
     def namespace(self, prefix: Key) -> Self:
-        """Return a copy of this client that reads and writes only the keys below a prefix.
+        """Return a copy of this client that reads and writes only the keys under a prefix.
 
-        The prefix is added to the keys of all requests, watches and recipes, and removed from the keys that
-        they return. The copy shares the connections: closing either client closes both. Methods without keys,
-        such as `compact`, `revoke` and `snapshot`, apply to the whole cluster.
+        The prefix is added to the keys in all requests, watches and recipes, and removed from the keys in
+        their results. The copy shares this client's connections, so closing either client closes both.
+        Methods that take no keys, such as `compact`, `revoke` and `snapshot`, apply to the whole cluster.
 
         Args:
-            prefix: usually ends with a separator, because `"app"` also covers the keys of `"app2"`.
+            prefix: should usually end with a separator, because `"app"` also matches keys under `"app2"`.
         """
         start = as_bytes(prefix)
         if not start:
@@ -82,14 +82,14 @@ class Calls:
         """Send one request and return the response, both as protobuf messages.
 
         Args:
-            timeout: seconds for all attempts together, or None for no limit. The default is the client's
-                timeout.
+            timeout: the total time for all attempts, in seconds, or None for no limit. The default is the
+                client's timeout.
             endpoint: use only this endpoint.
             repeatable: whether the request may be retried when its outcome is unknown. The default is
                 `rpc.repeatable`.
 
         Raises:
-            EtcdError: the subclass for the status.
+            EtcdError: the request failed. The subclass depends on the gRPC status.
         """
         timeout = timeout if timeout is DEFAULT else checked_timeout(timeout)
         return await self._send(
@@ -108,7 +108,7 @@ class Calls:
         """Send one request and iterate over the stream of responses.
 
         Raises:
-            EtcdError: the subclass for the status.
+            EtcdError: the request failed. The subclass depends on the gRPC status.
         """
         async for response in self._receive(rpc, request, timeout=timeout, endpoint=endpoint):
             yield response
@@ -167,9 +167,9 @@ class Calls:
         pause_s: float = 0.0,
         retries_max: float = math.inf,
     ) -> T:
-        """Repeat idempotent work while `may_retry` accepts its error. Each attempt has a new timeout.
+        """Retry an idempotent call while `may_retry` accepts its error. Each attempt gets a new timeout.
 
-        `Caller` retries one RPC within one timeout. This loop lets a recipe outlast that timeout.
+        `Caller` retries an RPC only until its timeout expires. This loop lets a recipe keep trying longer.
         """
         while True:
             try:
@@ -183,7 +183,7 @@ class Calls:
 
 
 def operation_method(build: Callable[P, Operation[T]]) -> sync_or_async[Calls, P, T]:
-    """Return a method that runs the operation built by a function of `op`, with the same signature."""
+    """Turn a function from `op` into a method that has the same signature and runs the operation."""
 
     async def run(calls: Calls, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await calls._run(build(*args, **kwargs))

@@ -61,15 +61,15 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
 
     @classmethod
     def from_env(cls, **settings: Unpack[SettingsArguments]) -> Self:
-        """Return a client that is configured by etcdctl's variables, such as `ETCDCTL_ENDPOINTS`.
+        """Return a client configured from etcdctl's environment variables, such as `ETCDCTL_ENDPOINTS`.
 
-        Before it returns, it reads the TLS files and, if `ETCDCTL_DISCOVERY_SRV` is set, queries DNS.
+        This call reads the TLS files. It also queries DNS if `ETCDCTL_DISCOVERY_SRV` is set.
 
         Args:
             settings: attributes of `Settings`, which take precedence over the variables.
 
         Raises:
-            ValueError: a variable has an invalid value, or the user has no password.
+            ValueError: a variable has an invalid value, or a user is given without a password.
             OSError: a TLS file cannot be used.
             Unavailable: DNS has no SRV records for the domain.
         """
@@ -103,12 +103,12 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
         Args:
             ttl: seconds after which others can acquire the lock if this client has died.
-            lease: hold the lock with this lease; a lease can hold a lock of the same name only once.
+            lease: attach the lock to this existing lease. Two locks with the same name cannot share a lease.
         """
         return Lock(self, name, ttl, lease)
 
     def election(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None) -> Election:
-        """Return an election with this name; `ttl` and `lease` are as for `lock`. No request is sent yet."""
+        """Return an election with this name. No request is sent yet. See `lock` for `ttl` and `lease`."""
         return Election(self, name, ttl, lease)
 
     def semaphore(
@@ -117,9 +117,9 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         """Return a handle for one permit of the semaphore with this name. No request is sent yet.
 
         Args:
-            limit: the maximum number of holders. If clients disagree, each holder's limit is respected.
+            limit: the maximum number of holders. If the holders set different limits, the lowest applies.
             ttl: seconds after which others can acquire the permit if this client has died.
-            lease: hold the permit with this lease; a lease can hold several permits.
+            lease: attach the permit to this existing lease. Several permits can share a lease.
         """
         from etcdpy.client.recipes.semaphore import Semaphore
 
@@ -138,25 +138,25 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
-            lease: hold all items with this lease, which saves two writes per item.
-            retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
-                with each delivery, up to an hour or `retry_delay`, whichever is longer.
-            max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
-                Deliveries count only if their worker sets `retry_delay` or `max_deliveries`.
+            lease: use this existing lease instead of granting one per item. This saves two writes per item.
+            retry_delay: seconds before an item is redelivered after this worker returns it to the queue. The
+                delay doubles with each delivery, up to an hour or `retry_delay`, whichever is longer.
+            max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
+                deliveries to workers that set `retry_delay` or `max_deliveries` are counted.
         """
         from etcdpy.client.recipes.work_queue import WorkQueue
 
         return WorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
     def transact(self, body: Callable[[Transaction], T]) -> T:
-        """Run a function that reads and writes keys; run it again if the keys were changed meanwhile.
+        """Run a function that reads and writes keys. Retry it if a key that it read changes concurrently.
 
         Args:
-            body: receives the transaction. It must have no other side effects, because it may run several
-                times.
+            body: the function, which is called with the transaction. It may run several times, so it must
+                have no other side effects.
 
         Returns:
-            The result of `body` in the attempt that was committed.
+            The value that `body` returned in the successful attempt.
 
         Raises:
             Conflict: other clients changed the keys during every attempt.
@@ -169,11 +169,11 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         raise conflict()
 
     def close(self) -> None:
-        """Stop all RPCs, watches and renewals, and close the connections. This also closes all copies.
+        """Close this client and all its copies. This stops all RPCs, watches and lease renewals.
 
-        Calls that are waiting for a lock, an election, a permit or an item raise `Closed`. Removing their
-        keys from the wait queues takes at most 2 s. Anything already held, and all other leases, expire with
-        their TTL.
+        Calls that are waiting for a lock, an election, a permit or an item raise `Closed`. The client spends
+        up to 2 s removing their keys from the wait queues. Leases are not revoked, so they and anything that
+        the client still holds expire when their TTL runs out.
         """
         run_sync(self._leave_lines())
         self._close_streams()
@@ -200,12 +200,12 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
         Args:
             ttl: seconds after which others can acquire the lock if this client has died.
-            lease: hold the lock with this lease; a lease can hold a lock of the same name only once.
+            lease: attach the lock to this existing lease. Two locks with the same name cannot share a lease.
         """
         return AsyncLock(self, name, ttl, lease)
 
     def election(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None) -> AsyncElection:
-        """Return an election with this name; `ttl` and `lease` are as for `lock`. No request is sent yet."""
+        """Return an election with this name. No request is sent yet. See `lock` for `ttl` and `lease`."""
         return AsyncElection(self, name, ttl, lease)
 
     def semaphore(
@@ -214,9 +214,9 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         """Return a handle for one permit of the semaphore with this name. No request is sent yet.
 
         Args:
-            limit: the maximum number of holders. If clients disagree, each holder's limit is respected.
+            limit: the maximum number of holders. If the holders set different limits, the lowest applies.
             ttl: seconds after which others can acquire the permit if this client has died.
-            lease: hold the permit with this lease; a lease can hold several permits.
+            lease: attach the permit to this existing lease. Several permits can share a lease.
         """
         from etcdpy.client.recipes.semaphore import AsyncSemaphore
 
@@ -235,25 +235,25 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
-            lease: hold all items with this lease, which saves two writes per item.
-            retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
-                with each delivery, up to an hour or `retry_delay`, whichever is longer.
-            max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
-                Deliveries count only if their worker sets `retry_delay` or `max_deliveries`.
+            lease: use this existing lease instead of granting one per item. This saves two writes per item.
+            retry_delay: seconds before an item is redelivered after this worker returns it to the queue. The
+                delay doubles with each delivery, up to an hour or `retry_delay`, whichever is longer.
+            max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
+                deliveries to workers that set `retry_delay` or `max_deliveries` are counted.
         """
         from etcdpy.client.recipes.work_queue import AsyncWorkQueue
 
         return AsyncWorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
     async def transact(self, body: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
-        """Run a function that reads and writes keys; run it again if the keys were changed meanwhile.
+        """Run a function that reads and writes keys. Retry it if a key that it read changes concurrently.
 
         Args:
-            body: receives the transaction. It must have no other side effects, because it may run several
-                times.
+            body: the function, which is called with the transaction. It may run several times, so it must
+                have no other side effects.
 
         Returns:
-            The result of `body` in the attempt that was committed.
+            The value that `body` returned in the successful attempt.
 
         Raises:
             Conflict: other clients changed the keys during every attempt.
@@ -266,11 +266,11 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         raise conflict()
 
     async def close(self) -> None:
-        """Stop all RPCs, watches and renewals, and close the connections. This also closes all copies.
+        """Close this client and all its copies. This stops all RPCs, watches and lease renewals.
 
-        Calls that are waiting for a lock, an election, a permit or an item raise `Closed`. Removing their
-        keys from the wait queues takes at most 2 s. Anything already held, and all other leases, expire with
-        their TTL.
+        Calls that are waiting for a lock, an election, a permit or an item raise `Closed`. The client spends
+        up to 2 s removing their keys from the wait queues. Leases are not revoked, so they and anything that
+        the client still holds expire when their TTL runs out.
         """
         await self._leave_lines()
         await self._transport.finish_shielded()
@@ -288,7 +288,7 @@ def _merge_settings(settings: Settings | None, **arguments: Any) -> Settings:
     """Merge the explicitly passed arguments into `settings`. Raises ValueError on a contradiction."""
     defaults = Settings()
     settings = settings or defaults
-    # Detect omitted arguments by identity: an argument that merely equals its default was passed explicitly.
+    # Compare by identity, so that an explicit argument that equals its default does not count as omitted.
     omitted = {"endpoints": DEFAULT_ENDPOINT, "timeout": _TIMEOUT_S}
     given = {name: value for name, value in arguments.items() if value is not omitted.get(name)}
     if "endpoints" in given:

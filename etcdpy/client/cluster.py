@@ -1,7 +1,7 @@
 """The Cluster and Maintenance services: members, status, alarms, defragmentation, snapshots, downgrades.
 
-Requests about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to the current endpoint;
-`client.at(endpoint)` selects another one.
+Requests about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to the current endpoint. Use
+`client.at(endpoint)` to address a different member.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _DOWNGRADES: Final[dict[DowngradeAction, pb.DowngradeRequest.DowngradeAction]] =
     "enable": pb.DowngradeRequest.ENABLE,
     "cancel": pb.DowngradeRequest.CANCEL,
 }
-# A snapshot is the database in whole blocks, followed by its SHA-256.
+# A snapshot consists of a whole number of database blocks, followed by their SHA-256.
 _BLOCK_BYTES: Final = 512
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size
 
@@ -52,10 +52,10 @@ class Status:
     """The status of one member. Sizes are in bytes.
 
     Attributes:
-        db_size, db_size_in_use: the size of the database file, and of the part that `defragment` would keep.
+        db_size, db_size_in_use: the size of the database file, and how much of it `defragment` would keep.
         leader: the id of the leader according to this member; 0 for none.
         raft_index, raft_applied_index: the indexes of the last committed and the last applied log entry.
-        errors: one text for each active alarm, and one if there is no leader.
+        errors: one message for each active alarm, plus a message if there is no leader.
     """
 
     header: Header
@@ -79,7 +79,7 @@ class Status:
 
 @dataclass(slots=True)
 class HashKv:
-    """A hash of all revisions from `compact_revision` to `hash_revision`, equal on all healthy members."""
+    """A hash of the revisions from `compact_revision` to `hash_revision`. Healthy members agree on it."""
 
     header: Header
     hash: int
@@ -170,7 +170,7 @@ class ClusterCalls(Calls):
 
     @sync_or_async
     async def defragment(self) -> None:
-        """Defragment the database of one member to return free space to its disk."""
+        """Defragment one member's database, which returns unused space to the file system."""
         await self._send(rpcs.DEFRAGMENT, pb.DefragmentRequest())
 
     @sync_or_async
@@ -181,7 +181,7 @@ class ClusterCalls(Calls):
         )
 
     async def _leader(self) -> str | None:
-        """Return the leader's endpoint if it is one of ours."""
+        """Return the leader's endpoint if it is among this client's endpoints."""
         if self._endpoint is not None or len(self.endpoints) == 1:
             return None
         for endpoint in self.endpoints:
@@ -224,7 +224,7 @@ class ClusterCalls(Calls):
 
     @sync_or_async_iterator
     async def snapshot(self) -> AsyncIterator[bytes]:
-        """Iterate over a member's database in chunks. The last 32 bytes are the SHA-256 of the rest."""
+        """Stream a member's database in chunks. The last 32 bytes are the SHA-256 of the preceding data."""
         async for response in self._receive(rpcs.SNAPSHOT, pb.SnapshotRequest()):
             yield response.blob
 
@@ -232,11 +232,11 @@ class ClusterCalls(Calls):
     async def save_snapshot(self, path: str | Path) -> int:
         """Save a member's database to a file and return its size in bytes.
 
-        The file appears only when it is complete. `etcdutl snapshot restore` and `etcdpyutl snapshot restore`
-        read it.
+        The file appears only when it is complete. Restore it with `etcdutl snapshot restore` or
+        `etcdpyutl snapshot restore`.
 
         Raises:
-            DataLoss: the snapshot does not match its own SHA-256.
+            DataLoss: the snapshot does not match its SHA-256 checksum.
             OSError: the file cannot be written.
         """
         path = Path(path)

@@ -43,27 +43,27 @@ class Compare:
 
 
 def value(keys: Keys, relation: Relation, wanted: str | bytes) -> Compare:
-    """Compare the value of a key, or of every key in a range. False for a missing key."""
+    """Compare the value of a key, or of every key in a range. The condition is false for a missing key."""
     return Compare(keys, pb.Compare.VALUE, "value", relation, as_bytes(wanted))
 
 
 def version(keys: Keys, relation: Relation, wanted: int) -> Compare:
-    """Compare the number of writes since the key was created; 0 for a missing key."""
+    """Compare the number of writes since the key was created. A missing key has version 0."""
     return Compare(keys, pb.Compare.VERSION, "version", relation, wanted)
 
 
 def create_revision(keys: Keys, relation: Relation, wanted: int) -> Compare:
-    """Compare the revision at which the key was created; 0 for a missing key."""
+    """Compare the revision at which the key was created. For a missing key, that revision is 0."""
     return Compare(keys, pb.Compare.CREATE, "create_revision", relation, wanted)
 
 
 def mod_revision(keys: Keys, relation: Relation, wanted: int) -> Compare:
-    """Compare the revision of the last write; 0 for a missing key."""
+    """Compare the revision at which the key was last written. For a missing key, that revision is 0."""
     return Compare(keys, pb.Compare.MOD, "mod_revision", relation, wanted)
 
 
 def lease(keys: Keys, relation: Relation, wanted: int) -> Compare:
-    """Compare the id of the key's lease; 0 for none."""
+    """Compare the id of the key's lease. The id is 0 if the key has no lease."""
     return Compare(keys, pb.Compare.LEASE, "lease", relation, wanted)
 
 

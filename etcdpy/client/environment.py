@@ -33,7 +33,7 @@ def _parse_timeout(text: str) -> float:
 
 
 def _parse_limit(text: str) -> int:
-    """Parse a size limit in bytes. As in etcdctl, 0 selects the default. Our default is no limit."""
+    """Parse a size limit in bytes. As in etcdctl, 0 selects the default, which here is no limit."""
     limit = int(text, 0)
     return limit if limit > 0 else -1
 
@@ -110,7 +110,7 @@ def _parse_endpoints(text: str) -> tuple[str, ...]:
 
 
 def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:
-    """Parse a flag's environment variable. Raises ValueError with the variable's name."""
+    """Parse a flag's environment variable. If it is invalid, raise a ValueError that names the variable."""
     text = _text(flag)
     try:
         return parse(text) if text else default

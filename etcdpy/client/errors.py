@@ -1,7 +1,7 @@
 """Exceptions of the client: one class for each gRPC status code, with subclasses for some of etcd's errors.
 
-`error.code` is the gRPC status code and `error.text` is the server's text, unchanged. Errors that programs
-need to distinguish from others with the same code have their own subclass.
+`error.code` is the gRPC status code and `error.text` is the server's message, unchanged. An error has its own
+subclass if programs need to distinguish it from other errors with the same code.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class EtcdError(Exception):
 
     Attributes:
         code: the gRPC status code.
-        text: the text of the status, from etcd or from the gRPC library.
+        text: the status message, from etcd or from the gRPC library.
         maybe_applied: the request was a write that may or may not have taken effect. The client does not
             retry such a write; check the state before you retry it yourself.
     """
@@ -109,7 +109,7 @@ class CompactedError(OutOfRange):
     """The revision was compacted.
 
     Attributes:
-        compact_revision: the oldest revision that still exists, if the server reported it; else 0.
+        compact_revision: the oldest revision that still exists, or 0 if the server did not report it.
     """
 
     def __init__(self, text: str, code: grpc.StatusCode, *, compact_revision: int = 0) -> None:
@@ -130,7 +130,7 @@ class LeaseNotFound(NotFound):
 
 
 class LeaseExists(FailedPrecondition):
-    """A lease with this id exists already."""
+    """A lease with this id already exists."""
 
 
 class AuthFailed(InvalidArgument):
@@ -138,7 +138,7 @@ class AuthFailed(InvalidArgument):
 
 
 class WatchEnded(EtcdError):
-    """The server has cancelled a watch permanently; the text is its reason."""
+    """The server has cancelled a watch permanently. `text` gives the reason."""
 
 
 class NotHeld(EtcdError):
@@ -149,14 +149,14 @@ class NotHeld(EtcdError):
 
 
 class Conflict(EtcdError):
-    """A transaction's conditions failed: in every attempt of `transact`, or in a queue item's `done`."""
+    """The conditions failed in every attempt of `transact`, or in a call to a queue item's `done`."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, Code.ABORTED)
 
 
 class Closed(EtcdError):
-    """The client, or the watch in use, is closed."""
+    """The client or the watch is closed."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, Code.CANCELLED)
@@ -232,8 +232,8 @@ _WITHOUT_CODE: Final[Mapping[str, type[EtcdError]]] = {
     }.items()
     for text in texts
 }
-# Prefixes of grpcio's error texts for an RPC that never left this process because there was no connection.
-# Errors on an established connection have different texts.
+# Prefixes of the messages that grpcio reports when an RPC was never sent because there was no connection.
+# Errors on an established connection have different messages.
 _NOT_SENT: Final = (
     "failed to connect to all addresses",
     "connections to all backends failing",

@@ -52,7 +52,7 @@ def variable_name(flag: str) -> str:
 
 
 def variable_value(flag: str, text: str) -> str:
-    """Strip the CR and quotes that an environment file can leave in a value, except from passwords."""
+    """Strip any CR and quotes that an environment file left in a value. Passwords are left unchanged."""
     ends_with_password = flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)
     return text if ends_with_password and text != "\r" else unwrap(text)
 
@@ -66,16 +66,16 @@ def split_user(user: str, password: str) -> tuple[str, str | None]:
 
 
 def plain_password(given: str) -> str:
-    """Strip quotes, a byte order mark or a line ending that a file has left in a password.
+    """Strip quotes, a byte order mark or a line ending from a password that came from a file.
 
-    The result is only the second password to try, because the stored password may have been read from the
-    same file and include those characters.
+    The result is tried only after the original password, because the password on the server may have come
+    from the same file and include those characters.
     """
     return unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
 
 
 def _source(path: str) -> str | bytes:
-    """Return the path of a regular file, so that it can be reloaded later, or the content of a pipe."""
+    """Return the contents of a pipe. For a regular file, return its path so that it can be reloaded."""
     try:
         with open(path, "rb") as file:
             return path if file.seekable() else file.read()

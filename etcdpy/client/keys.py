@@ -10,7 +10,7 @@ from typing import Final
 
 Key = str | bytes
 
-# The `range_end` with which etcd selects all keys from the start key onward.
+# The special `range_end` that selects all keys from the start key onward.
 UNBOUNDED: Final = b"\0"
 # The lowest key. A request must not have an empty key.
 FIRST_KEY: Final = b"\0"
@@ -53,7 +53,7 @@ def between(start: Key, end: Key) -> KeyRange:
 
 
 def from_key(start: Key) -> KeyRange:
-    """Return the range of this key and all keys after it."""
+    """Return the range that covers this key and all keys after it."""
     return KeyRange(as_bytes(start) or FIRST_KEY, UNBOUNDED)
 
 
@@ -68,5 +68,5 @@ def as_bytes(key: Key) -> bytes:
 
 
 def bounds(keys: Keys) -> tuple[bytes, bytes]:
-    """Return the fields `key` and `range_end` of a request."""
+    """Return the `key` and `range_end` fields for a request."""
     return (keys.start, keys.end) if isinstance(keys, KeyRange) else (as_bytes(keys), b"")

@@ -50,7 +50,7 @@ class KvCalls(Calls):
         Args:
             value: None keeps the current value.
             lease: the lease to attach the key to, as an id or as a `Lease`. 0 means no lease, and None keeps
-                the current one.
+                the key's current lease.
             prev_kv: return the previous key-value pair.
             ttl: delete the key after this many seconds. This grants a new lease, which costs an extra write;
                 keys that can expire together should share a lease.
@@ -75,7 +75,7 @@ class KvCalls(Calls):
         try:
             return operation.parse(await self._send(rpcs.PUT, operation.request, timeout=left()))
         except EtcdError as error:
-            # Revoke the lease, or each rejected put would leave one behind for the whole TTL.
+            # Revoke the lease. Otherwise, each rejected put would leak a lease for the whole TTL.
             if not error.maybe_applied and not is_stream_interrupted(error):
                 with contextlib.suppress(EtcdError):
                     await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=granted), timeout=left())
@@ -121,7 +121,7 @@ class KvCalls(Calls):
         """Iterate over a range in key order, at a single revision, with one streaming RPC.
 
         The RPC has no timeout, and does not fail over once the first key has arrived. Only etcd 3.7 and
-        etcdpy implement it. With other servers, this method falls back to `pages`.
+        etcdpy implement it. On other servers, this method falls back to `pages`.
 
         Args:
             revision, serializable, keys_only: as for `get`.

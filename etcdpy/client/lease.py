@@ -26,8 +26,8 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# A receipt key records that a write was applied. It outlives the write by at least 90 s, which is longer than
-# retries at five members take.
+# A receipt key records that a write was applied. It exists for at least 90 s after the write, which is long
+# enough to retry the write on five members.
 RECEIPT_TTL_S: Final = 120
 RECEIPT_USE_S: Final = 30
 # Maximum receipt keys per lease, because a server deletes all keys of an expired lease in one transaction.
@@ -36,7 +36,7 @@ RECEIPTS_PER_LEASE: Final = 1000
 
 @dataclass(slots=True)
 class TimeToLive:
-    """The remaining time of a lease in seconds and, if requested, its keys."""
+    """A lease's remaining time to live in seconds. Includes the attached keys if they were requested."""
 
     id: int
     ttl: int
@@ -63,20 +63,20 @@ class BaseLease:
 
     @property
     def ttl(self) -> int:
-        """Seconds that the lease lives after each renewal."""
+        """The number of seconds for which the lease stays alive after each renewal."""
         return self._handle.lease.ttl_s
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease is not revoked, and its last confirmed renewal was sent less than a TTL ago."""
+        """True if the lease is not revoked and its last confirmed renewal was sent less than one TTL ago."""
         return self._stream.is_held(self._handle)
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease was not renewed in time, or was revoked other than through this object.
+        """Whether the lease was not renewed in time, or was revoked by anything other than this object.
 
-        The keys of a lost lease have been deleted, or will be. In a forked child, the parent's leases are
-        lost.
+        The keys of a lost lease have been deleted, or will be. In a forked child, all of the parent's leases
+        count as lost.
         """
         return self._stream.find_loss(self._handle) is not None
 
@@ -86,10 +86,10 @@ class BaseLease:
             raise error
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Register a callback for the loss of the lease. If it is already lost, call it immediately.
+        """Call `callback` when the lease is lost, or immediately if the lease is already lost.
 
-        With `Client`, each callback runs in its own thread. With `AsyncClient` it runs on the event loop and
-        must not block. Its exceptions are logged. It is not called after `release` or `revoke`.
+        With `Client`, each callback runs in its own thread. With `AsyncClient`, it runs on the event loop and
+        must not block. Any exception that it raises is logged. It is not called after `release` or `revoke`.
         """
         with self._stream.lock:
             if not self.is_lost:
@@ -99,7 +99,7 @@ class BaseLease:
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait at most `timeout` seconds until renewals stop. Return True if the lease was lost."""
+        """Wait up to `timeout` seconds for renewals to stop. Return True if the lease was lost."""
         handle, timeout = self._handle, checked_timeout(timeout)
         end = math.inf if timeout is None else lease_stream.clock() + timeout
         while handle.is_renewed and self.is_held and (now := lease_stream.clock()) < end:
@@ -123,7 +123,7 @@ class BaseLease:
 
     @sync_or_async
     async def revoke(self) -> None:
-        """Revoke the lease and delete its keys. Nothing happens if it is lost already."""
+        """Revoke the lease and delete its keys. Does nothing if the lease is already lost."""
         await self._revoke()
 
     async def _exit(self, error: BaseException | None) -> None:
@@ -163,7 +163,7 @@ class LeaseCalls(Calls):
         """Grant a lease and renew it in the background until it is released, revoked or lost.
 
         Args:
-            ttl: seconds that the lease lives without a renewal; the server may grant more.
+            ttl: seconds until the lease expires if it is not renewed. The server may grant a longer TTL.
             id: the id of the new lease; 0 lets the server choose.
 
         Raises:
@@ -175,14 +175,14 @@ class LeaseCalls(Calls):
         granted_at = lease_stream.clock()
         response = await self._grant(ttl, id, repeatable=repeatable)
         if lease_stream.clock() - granted_at > response.TTL / RENEWALS_PER_TTL:
-            # The grant was slow, and the client counts the TTL from when it was sent. Renew now to get a full
-            # TTL.
+            # The grant was slow, and the client counts the TTL from when the request was sent. Renew now to
+            # get a full TTL.
             granted_at = lease_stream.clock()
             response.TTL = await self._keep_alive_once(response.ID)
         return self._start_renewing(response.ID, response.TTL, granted_at)
 
     async def _receipt_lease(self) -> int:
-        """Return the id of a lease for one receipt key. The lease expires, but not within 90 seconds."""
+        """Return the id of a lease for one receipt key. The lease lasts for at least another 90 s."""
         receipts, now = self._lease_stream.receipts, lease_stream.clock()
         receipts.uses += 1
         if now >= receipts.usable_until or receipts.uses % RECEIPTS_PER_LEASE == 0:
@@ -199,7 +199,7 @@ class LeaseCalls(Calls):
 
     @sync_or_async_resource(Lease, AsyncLease)
     async def keep_alive(self, lease: SupportsLease | int) -> Lease | AsyncLease:
-        """Renew an existing lease immediately, and from then on in the background. Raises LeaseNotFound."""
+        """Renew an existing lease now, then keep renewing it in the background. Raises LeaseNotFound."""
         renewed_at = lease_stream.clock()
         ttl = await self._keep_alive_once(lease_id(lease))
         return self._start_renewing(lease_id(lease), ttl, renewed_at)
@@ -229,7 +229,7 @@ class LeaseCalls(Calls):
 
     @sync_or_async
     async def time_to_live(self, lease: SupportsLease | int, *, keys: bool = False) -> TimeToLive:
-        """Return the remaining time of a lease and, with `keys`, its keys. Raises LeaseNotFound."""
+        """Return a lease's remaining time to live, plus its keys if `keys` is set. Raises LeaseNotFound."""
         return await self._time_to_live(lease_id(lease), keys=keys)
 
     @sync_or_async
@@ -249,7 +249,7 @@ class LeaseCalls(Calls):
             pb.LeaseKeepAliveRequest(ID=lease),
             timeout=self._timeout,
             endpoint=self._endpoint,
-            repeatable=True,  # the TTL is counted from the first attempt, so a later one only adds time
+            repeatable=True,  # the TTL counts from the first attempt, so a retry only adds time
         )
         if response.TTL <= 0:
             raise LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND)

@@ -1,12 +1,11 @@
 """Keeps the client's leases alive over one stream, and decides whether a lease is held.
 
-The rule, which also applies to locks and elections: a lease is held until its TTL has passed on `clock`,
-counted from the moment at which the last confirmed renewal was *sent*. The server cannot have started
-counting earlier, so a client never treats a lease as held after the cluster has expired it. A lease is lost
-earlier if the server reports that it does not exist, and it is never held in a forked child. A lost lease
-stays lost.
+A lease is held until its TTL has elapsed on `clock`, counted from when the last confirmed renewal was *sent*.
+The server cannot have started counting earlier, so a client never treats a lease as held after the cluster
+has expired it. A lease is lost earlier if the server reports that it does not exist. A forked child never
+holds its parent's leases. A lost lease stays lost. The same rules apply to locks and elections.
 
-`LeaseStream.find_loss` evaluates the rule on every call. It does not depend on the background coroutines,
+`LeaseStream.find_loss` evaluates these rules on every call. It does not depend on the background coroutines,
 which only renew leases and wake waiters.
 """
 
@@ -34,7 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.client.transport.caller import Caller
 
 RENEWALS_PER_TTL: Final = 3
-# Maximum length of one wait for a time on `clock`, because timers stop while the machine is suspended.
+# Longest sleep before `clock` is checked again, because timers stop while the machine is suspended.
 WAIT_S_MAX: Final = 1.0
 # The server answers the renewal of an expired lease with this TTL or less.
 _TTL_GONE: Final = 0
@@ -60,7 +59,7 @@ class LeaseState:
     """Whether the lease no longer exists on the server, or is about to be revoked."""
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
-        """Record that the server has granted or renewed the lease by a request sent at `sent_at`."""
+        """Record that the server granted or renewed the lease in response to a request sent at `sent_at`."""
         # If the TTL has shrunk, discard the times computed from the old TTL. Assign each attribute only once,
         # because other threads read them without the lock.
         deadline, next_renewal = (0.0, 0.0) if ttl_s < self.ttl_s else (self.deadline, self.next_renewal)
@@ -106,7 +105,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         super().__init__(caller, rpcs.LEASE_KEEP_ALIVE, "lease")
         self._leases: dict[int, LeaseState] = {}
         self._released: WeakValueDictionary[int, LeaseState] = WeakValueDictionary()
-        """Released leases, which are no longer renewed but are held for the rest of their TTL."""
+        """Released leases. They are no longer renewed, but still count as held until their TTL runs out."""
         self.receipts = ReceiptLease()
         self._sent_at: dict[int, deque[float]] = {}
         """The send times of the unanswered renewals on this stream, by lease id."""
@@ -118,7 +117,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     # Methods for `BaseLease`.
 
     def add(self, lease_id: int, ttl_s: int, granted_at: float) -> LeaseHandle:
-        """Keep a lease alive that was granted or renewed by a request sent at `granted_at`. Raises Closed."""
+        """Start renewing a lease. `granted_at` is when its last grant or renewal was sent. Raises Closed."""
         with self.lock:
             self.ensure_running()
             lease = self._leases[lease_id] = self._find_held(lease_id) or LeaseState(lease_id)
@@ -178,7 +177,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
                 self._mark_lost(lease, LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND))
 
     def remove(self, handle: LeaseHandle) -> None:
-        """Stop renewing a lease, unless it has other handles."""
+        """Detach a handle from its lease. Stop renewing the lease if this was its last handle."""
         with self.lock:
             if handle.lease.pid != os.getpid():
                 return
@@ -247,7 +246,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
             raise
 
     def _renew_due_leases(self) -> float | None:
-        """Renew due leases. Return the seconds until the next renewal or expiry; None without leases."""
+        """Renew due leases. Return seconds until the next renewal or expiry, or None if no lease is left."""
         with self.lock:
             self._is_timer_woken = False
             now = clock()

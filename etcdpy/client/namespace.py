@@ -34,13 +34,13 @@ _PERMISSION_REQUESTS: Final = (
 
 
 class Namespace:
-    """Translates between the keys of a client and those of the cluster, which begin with `prefix`."""
+    """Translates between a client's keys and the keys stored in the cluster, which begin with `prefix`."""
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
 
     def enter_copy(self, request: Request) -> Request:
-        """Return a copy of a request with the prefix in all its keys. Raises ValueError for permissions."""
+        """Return a copy of a request with its keys prefixed. Raises ValueError for a permission request."""
         if isinstance(request, _PERMISSION_REQUESTS):
             raise ValueError(
                 f"permissions name keys of the whole cluster, and this client has the namespace "
@@ -87,8 +87,8 @@ class Namespace:
             if isinstance(message, _KEYS):
                 message.key = self.strip(message.key)
             if isinstance(message, pb.LeaseTimeToLiveResponse):
-                # Drop the lease's keys outside the namespace, and the prefix itself, which would become the
-                # empty key.
+                # Drop keys outside the namespace. Also drop a key that equals the prefix, because it would
+                # become the empty key.
                 ours = (self.strip(key) for key in message.keys if key.startswith(self.prefix))
                 message.keys[:] = [key for key in ours if key]
 

@@ -41,8 +41,8 @@ _SORT_TARGETS: Final[dict[SortBy, pb.RangeRequest.SortTarget]] = {
     "mod": pb.RangeRequest.MOD,
     "value": pb.RangeRequest.VALUE,
 }
-# Iterable types that could be mistaken for a list of operations. An empty result of `client.get` would even
-# be accepted silently.
+# Iterable types that could be mistaken for a list of operations. Without this check, an empty result from
+# `client.get` would be accepted silently.
 _ITERABLE_MISTAKES: Final = (str, bytes, GetResult, TxnResult)
 
 
@@ -81,7 +81,7 @@ def get(
     min_create_revision: int = 0,
     max_create_revision: int = 0,
 ) -> KeyOperation[GetResult]:
-    """Read a key or the keys of a range.
+    """Read a key or a range of keys.
 
     Args:
         keys: a key, or the result of `prefix`, `between` or `from_key`.
@@ -90,10 +90,10 @@ def get(
         sort_by: the field to sort by. The default is the key.
         descending: sort in descending order.
         serializable: read the contacted member's local state, which may be stale.
-        keys_only: return no values.
+        keys_only: return the keys without their values.
         count_only: return only the number of keys.
-        min_mod_revision, max_mod_revision: only keys last written between these revisions.
-        min_create_revision, max_create_revision: only keys created between these revisions.
+        min_mod_revision, max_mod_revision: return only keys last written between these revisions.
+        min_create_revision, max_create_revision: return only keys created between these revisions.
 
     Raises:
         CompactedError: the revision was compacted.
@@ -102,7 +102,7 @@ def get(
     key, range_end = bounds(keys)
     if sort_by and sort_by not in _SORT_TARGETS:
         raise ValueError(f"`sort_by` is one of {', '.join(_SORT_TARGETS)}, not {sort_by!r}")
-    # Setting a field costs CPU time even for its default value, so set the rare ones only when they are used.
+    # Setting a field costs CPU time even if the value is the default, so set rare fields only when needed.
     request = pb.RangeRequest(key=key, range_end=range_end)
     if limit or revision or serializable or keys_only or count_only:
         request.MergeFrom(
@@ -141,7 +141,7 @@ def put(
     Args:
         value: None keeps the current value.
         lease: the lease to attach the key to, as an id or as a `Lease`. 0 means no lease, and None keeps the
-            current one.
+            key's current lease.
         prev_kv: return the previous key-value pair.
 
     Raises:
@@ -160,7 +160,7 @@ def put(
 
 
 def delete(keys: Keys, *, prev_kv: bool = False) -> KeyOperation[DeleteResult]:
-    """Delete a key or the keys of a range; `prev_kv` returns the deleted key-value pairs."""
+    """Delete a key or a range of keys. If `prev_kv` is set, return the deleted key-value pairs."""
     key, range_end = bounds(keys)
     request = pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
     return KeyOperation(rpcs.DELETE_RANGE, request, delete_result, writes=True)
@@ -171,7 +171,7 @@ def txn(
     then: KeyOperation[object] | Iterable[KeyOperation[object]] = (),
     otherwise: KeyOperation[object] | Iterable[KeyOperation[object]] = (),
 ) -> KeyOperation[TxnResult]:
-    """Run `then` if all conditions hold, else `otherwise`, atomically and at one revision.
+    """Run `then` if all conditions hold, or `otherwise` if any fails, atomically and at one revision.
 
     Args:
         when: conditions built by the functions of `etcdpy.client.compare`.
@@ -189,10 +189,10 @@ def txn(
 
 
 def compact(revision: int, *, physical: bool = False) -> Operation[Header]:
-    """Delete the history before a revision; `physical` waits until the space is free.
+    """Delete the history before a revision. If `physical` is set, wait until the space has been freed.
 
     Raises:
-        CompactedError: the revision was compacted before.
+        CompactedError: the revision has already been compacted.
         FutureRevision: the revision does not exist yet.
     """
     request = pb.CompactionRequest(revision=revision, physical=physical)

@@ -13,10 +13,10 @@ if TYPE_CHECKING:
 async def read_pages(
     read: Callable[[RangeRequest], Awaitable[RangeResponse]], request: RangeRequest, *, is_pinned: bool = True
 ) -> AsyncGenerator[RangeResponse]:
-    """Yield the pages of a range. `request` is updated in place; its limit may be changed between pages.
+    """Yield the pages of a range. Updates `request` in place. Callers may change its limit between pages.
 
     Args:
-        is_pinned: read all pages at the revision of the first one. A compaction can then fail the read.
+        is_pinned: read all pages at the first page's revision. A compaction can then make the read fail.
     """
     while True:
         page = await read(request)

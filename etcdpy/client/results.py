@@ -34,7 +34,7 @@ class KeyValue:
     Attributes:
         create_revision, mod_revision: the revisions at which the key was created and last written.
         version: the number of writes since the key was created, starting at 1.
-        lease: the id of the lease with which the key expires; 0 for none.
+        lease: the id of the lease that the key is attached to; 0 for none.
     """
 
     key: bytes
@@ -47,7 +47,7 @@ class KeyValue:
 
 @dataclass(slots=True)
 class GetResult:
-    """The result of a get. Iterating yields the key-value pairs, and an empty result is false.
+    """The result of a get. Iterating over it yields the key-value pairs. An empty result is falsy.
 
     Attributes:
         kvs: the key-value pairs, in the requested order.
@@ -62,12 +62,12 @@ class GetResult:
 
     @property
     def kv(self) -> KeyValue | None:
-        """The first key-value pair, None if there is none."""
+        """The first key-value pair, or None if the result is empty."""
         return self.kvs[0] if self.kvs else None
 
     @property
     def value(self) -> bytes | None:
-        """The value of the first key, None if there is none."""
+        """The value of the first key, or None if the result is empty."""
         return self.kvs[0].value if self.kvs else None
 
     def __iter__(self) -> Iterator[KeyValue]:
@@ -79,10 +79,10 @@ class GetResult:
 
 @dataclass(slots=True)
 class PutResult:
-    """The result of a put; its revision is `header.revision`.
+    """The result of a put. The revision of the write is `header.revision`.
 
     Attributes:
-        prev_kv: the key before the put, if `prev_kv=True` was passed and the key existed.
+        prev_kv: the previous key-value pair, if `prev_kv=True` was passed and the key existed.
     """
 
     header: Header
@@ -125,7 +125,7 @@ Result = GetResult | PutResult | DeleteResult | TxnResult
 
 @dataclass(slots=True)
 class Event:
-    """One change of one key. For a deletion, only `key` and `mod_revision` are set."""
+    """A change to a single key. For a deletion, `kv` contains only `key` and `mod_revision`."""
 
     type: Literal["put", "delete"]
     kv: KeyValue
@@ -149,9 +149,9 @@ class Event:
 
 @dataclass(slots=True)
 class Batch:
-    """Events of one or more whole revisions, in order; `revision` is the newest one covered.
+    """The events of one or more complete revisions, in order. `revision` is the last revision covered.
 
-    A batch without events means that there were none up to this revision.
+    An empty batch means that there were no further events up to that revision.
     """
 
     revision: int

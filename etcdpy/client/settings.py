@@ -1,4 +1,4 @@
-"""Connection settings of a client: endpoints, TLS, user and timeouts, and the gRPC options made from them."""
+"""A client's connection settings (endpoints, TLS, user, timeouts) and the resulting gRPC options."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_PORT: Final = 2379
-# The ping timeout if `keepalive_timeout` is 0, as in Go's gRPC library.
+# The ping timeout to use if `keepalive_timeout` is 0. Go's gRPC library has the same default.
 _PING_TIMEOUT_S: Final = 20.0
 _SECURE_SCHEMES: Final = frozenset({"https", "unixs"})
 _SCHEMES: Final = _SECURE_SCHEMES | {"http", "unix"}
@@ -36,16 +36,16 @@ class BadEndpoint(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tls:
-    """TLS settings. Each of `ca`, `cert` and `key` is PEM bytes or the path of a file.
+    """TLS settings. `ca`, `cert` and `key` each take either PEM bytes or a file path.
 
-    Changed files are reloaded within a second, and apply to new requests.
+    If a file changes, it is reloaded within a second and used for new requests.
 
     Attributes:
         ca: the trusted CA certificates; None for the defaults of the gRPC library and the system.
-        cert, key: the client's certificate, for servers that require one.
-        server_name: the name to expect in the server's certificate, if it is not the host of the endpoint.
-        verify: False accepts any certificate. For tests and first experiments only: the certificate is
-            fetched when the connection is opened, so a man in the middle can present their own.
+        cert, key: the client certificate and its private key, for servers that require them.
+        server_name: the name to expect in the server's certificate, if it differs from the endpoint's host.
+        verify: False accepts any certificate. Use it only for tests and experiments: the client trusts
+            whatever certificate it sees when it connects, so a man in the middle can present their own.
     """
 
     ca: bytes | str | Path | None = None
@@ -59,9 +59,9 @@ class Tls:
             raise ValueError("a client certificate needs its key, and a key its certificate")
 
     def credentials(self, ca: bytes | None = None) -> grpc.ChannelCredentials:
-        """Return credentials for one channel; `ca` replaces the configured one.
+        """Return credentials for one channel. If `ca` is given, it replaces the configured CA.
 
-        Raises OSError with the cause and the remedy if a file cannot be used.
+        If a file cannot be used, raises an OSError that explains the cause and how to fix it.
         """
         loaded = self.load()
         return grpc.ssl_channel_credentials(ca or loaded.ca, loaded.key, loaded.cert)
@@ -80,24 +80,24 @@ class Settings:
     """All settings of a client. Times are in seconds.
 
     Attributes:
-        endpoints: `host:port`, `http://…`, `https://…`, `unix:///path` or `unixs:///path`. They are tried in
-            this order; one that works is used until it fails.
+        endpoints: `host:port`, `http://…`, `https://…`, `unix:///path` or `unixs:///path`. The client tries
+            them in order, and stays with the first working endpoint until it fails.
         user, password: for clusters with authentication. Set both or neither.
         second_password: tried if the cluster rejects `password`, for example during a password change.
         token: a token obtained elsewhere, used instead of user and password. The client cannot renew it.
         tls: used for `https` and `unixs`, and for endpoints without a scheme.
         timeout: the default timeout of a request, including its retries; None for no limit.
-        dial_timeout: how long one endpoint may take to accept a connection before the next one is tried.
+        dial_timeout: how long to wait for a connection to an endpoint before trying the next endpoint.
         keepalive_time: ping a connection that has been idle for this long. etcd rejects clients that ping
             more often than every 5 s.
         keepalive_timeout: close the connection if a ping gets no response within this time.
         keepalive_without_calls: also ping while no RPC is in progress.
-        require_leader: watches and lease renewals leave a member that has lost its leader.
+        require_leader: move watches and lease renewals to another member if their member has no leader.
         max_message_bytes: the largest response to accept; -1 for no limit.
         max_request_bytes: the largest request to send; -1 for no limit.
         follow_members: read the member list at this interval, and add the members' client URLs to the
-            endpoints. The given endpoints stay. A URL is added once it has responded with the same cluster
-            id.
+            endpoints. The configured endpoints are never removed. A URL is added only after it has responded
+            with the same cluster id.
     """
 
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
@@ -143,7 +143,7 @@ class Settings:
         options: list[Option] = [
             ("grpc.max_receive_message_length", self.max_message_bytes),
             ("grpc.max_send_message_length", self.max_request_bytes),
-            # A new client must not inherit the backoff of an earlier one that failed.
+            # A new client must not inherit the backoff of an earlier client that failed to connect.
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.enable_http_proxy", 0),
             # A service config from DNS could make grpcio retry writes. Without one, it retries only an RPC
@@ -238,7 +238,7 @@ class Endpoint:
         except ValueError:
             host, port = "", None
         else:
-            # As in etcd's client, no host means this machine, and the path of a URL is ignored.
+            # As in etcd's client, an empty host means localhost, and the path of a URL is ignored.
             host = "localhost" if port is not None and not host else host
             host = "" if not scheme and (parts.path.strip("/") or parts.query) else host
         if not _HOST.fullmatch(host):
@@ -273,7 +273,7 @@ def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
 
 
 def _split_scheme(text: str) -> tuple[str, str]:
-    """Split off the scheme, in lower case or empty. `unix:2379` has no scheme: it is a host and a port."""
+    """Split off the scheme, if any, and lowercase it. `unix:2379` counts as a host and a port."""
     found = re.fullmatch(r"(.*?)://(.*)", text) or re.fullmatch(r"(unixs?):(?!\d+$)(.*)", text)
     return ("", text) if found is None else (found[1].lower(), found[2])
 

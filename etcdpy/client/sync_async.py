@@ -72,7 +72,7 @@ class AsyncMixin:
 
 
 class _Resource:
-    """The hooks of a `with` block. The base class of a lock, lease or watch overrides them for both forms."""
+    """Hooks for entering and leaving a `with` block. One override serves both `with` and `async with`."""
 
     __slots__ = ()
 
@@ -80,7 +80,7 @@ class _Resource:
         """Start the block."""
 
     async def _exit(self, error: BaseException | None) -> None:
-        """End the block, which has raised `error` unless that is None."""
+        """End the block. `error` is the exception that the block raised, or None."""
         raise NotImplementedError
 
 
@@ -153,7 +153,7 @@ class sync_or_async(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used
 
 
 class sync_or_async_iterator(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
-    """Decorator for an asynchronous generator method, which returns an ordinary iterator on a `SyncMixin`."""
+    """Decorator for an async generator method. On a `SyncMixin`, the method returns a plain iterator."""
 
     def __init__(self, function: Callable[Concatenate[S, P], AsyncIterator[T]]) -> None:
         super().__init__(_wrap_result(function, iterate_sync), function)

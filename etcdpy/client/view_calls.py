@@ -60,7 +60,7 @@ class SyncViewCalls(LeaseCalls):
         keep_last_good: bool = False,
         text_keys: bool = False,
     ) -> View[Any, Any]:
-        """Load a range of keys, and return a read-only mapping that follows the cluster until it is closed.
+        """Load a range of keys into a read-only mapping that stays in sync with the cluster until closed.
 
         Args:
             keys: the result of `prefix`, `between` or `from_key`, or a single key.
@@ -71,7 +71,7 @@ class SyncViewCalls(LeaseCalls):
             text_keys: return keys as `str`. Bytes that are not UTF-8 become surrogates, as in file names.
 
         Raises:
-            PermissionDenied: the user may not read the whole range.
+            PermissionDenied: the user lacks read permission for all or part of the range.
             EtcdError: the keys could not be read within the client's timeout.
         """
         from etcdpy.client.view import View
@@ -97,7 +97,7 @@ class SyncViewCalls(LeaseCalls):
         name: Key | None = None,
         ttl: int = REGISTRATION_TTL_S,
     ) -> Registration:
-        """Register an address of a service, and register it again whenever its lease or its key is lost.
+        """Register an address for a service, and register it again whenever its lease or key is lost.
 
         Args:
             service: the name of the service, which Go's `naming/endpoints` calls the target.
@@ -107,7 +107,7 @@ class SyncViewCalls(LeaseCalls):
             ttl: seconds after which the address disappears if this process has died.
 
         Raises:
-            PermissionDenied: the user may not read and write the key.
+            PermissionDenied: the user lacks read or write permission for the key.
             EtcdError: the key could not be written within the client's timeout.
         """
         from etcdpy.client.recipes.discovery import Registration
@@ -157,7 +157,7 @@ class AsyncViewCalls(LeaseCalls):
         keep_last_good: bool = False,
         text_keys: bool = False,
     ) -> PendingResource[AsyncView[Any, Any]]:
-        """Load a range of keys, and return a mapping that follows the cluster; see `Client.view`."""
+        """Load a range of keys into a mapping that stays in sync with the cluster; see `Client.view`."""
         from etcdpy.client.view import AsyncView
 
         return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys)._open())
@@ -177,7 +177,7 @@ class AsyncViewCalls(LeaseCalls):
         name: Key | None = None,
         ttl: int = REGISTRATION_TTL_S,
     ) -> PendingResource[AsyncRegistration]:
-        """Register an address of a service, and keep it registered; see `Client.register`."""
+        """Register an address for a service, and keep it registered; see `Client.register`."""
         from etcdpy.client.recipes.discovery import AsyncRegistration
 
         return PendingResource(AsyncRegistration(self, service, address, metadata, name, ttl)._open())

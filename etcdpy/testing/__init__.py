@@ -1,4 +1,4 @@
-"""Test tools of two kinds: real server processes for any project's tests, and a simulator for our own.
+"""Two kinds of test tools: real server processes for any project's tests, and a simulator for etcdpy's tests.
 
     pytest_plugin  the fixtures `etcd`, `etcd_client`, `etcd_cluster` and `etcd_servers`
     servers        temporary servers and clusters behind the fixtures; also works without pytest
@@ -7,17 +7,17 @@
     ports          finds and reserves free ports
     namespaces     gives each member a network namespace, which `namespace_program` keeps alive
     firewall/      iptables rules, partitions, packet loss and delays
-    deprecated     the names of earlier releases that need more than an alias
+    deprecated     names from earlier releases that need more than an alias
     simulation/    whole clusters in one process, on a simulated clock, disk and network (not public)
 
 Invariants:
 
 - pytest loads the plugin in every project that has etcdpy installed. The plugin and this file therefore
-  import nothing else of etcdpy until a test uses a fixture, and no fixture loads the simulator.
+  import nothing else from etcdpy until a test uses a fixture, and no fixture loads the simulator.
 - Each test gets new servers. A forked member does not outlive its starter, even if the tests are killed.
 - `namespaces` leaves the host's network unchanged, unless a program uses one of its deprecated names.
-- A simulation depends only on its seed. It runs the production member, and replaces only what is below it
-  (clock, event loop, threads, disk, database and network) and the client port.
+- A simulation depends only on its seed. It runs the production member, and replaces only the client port,
+  clock, event loop, threads, disk, database and network.
 
 For real processes, start with `cluster.py`; for the simulator, with `simulation/simulator.py`.
 """

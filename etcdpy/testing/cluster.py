@@ -216,7 +216,7 @@ class Cluster:
         self._signal(member, signal.SIGKILL)
 
     def stop_member(self, member: ClusterMember) -> int:
-        """Stop a member with SIGTERM and return its exit code, negative for a signal."""
+        """Stop a member with SIGTERM and return its exit code, which is negative if a signal killed it."""
         return self._signal(member, signal.SIGTERM)
 
     def pause(self, member: ClusterMember) -> None:
@@ -289,7 +289,7 @@ class Cluster:
 
 
 def _term_led(member: ClusterMember) -> int:
-    """Return the member's term if it is the leader; 0 if it is not, or if it does not respond."""
+    """Return the member's term, or 0 if the member is not the leader or does not respond."""
     request = urllib.request.Request(f"{member.url}/v3/maintenance/status", data=b"{}", method="POST")
     try:
         with _HTTP.open(request, timeout=1) as response:

@@ -2,9 +2,9 @@
 
 These functions and properties are attached to the original classes, so they use private attributes.
 
-The first release connected the host machine to every `Network`, and programs written for it connect directly
-to a namespace's address. A network now gets this connection only when a program uses a deprecated name with
-it.
+The first release connected the host machine to every `Network`, and programs written for that release connect
+directly to a namespace's address. Now the host is connected to a network only if a program uses a deprecated
+name on that network.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def init_member(
     peer_scheme: str = "http",
     **fields: Any,
 ) -> None:
-    """Initialize a member from the old `place` argument. `dataclasses.replace` also passes newer `fields`."""
+    """Initialize a member with the old `place` argument. `fields` come from `dataclasses.replace`."""
     arguments = (name, directory, client_port, peer_port, process, host)
     type(self).__init__(self, *arguments, peer_scheme=peer_scheme, **fields)
     _set_place(self, place)
@@ -92,7 +92,7 @@ def isolate(self: Partition, alone: NetworkHost, others: Iterable[NetworkHost]) 
 
 
 def heal(self: Partition, one: NetworkHost, other: NetworkHost, *, loss: float = 1.0) -> None:
-    """Undo only the cut between two hosts that has the given `loss`. Raises DoesNotExist."""
+    """Undo the cut with this `loss` between two hosts, and keep any other faults. Raises DoesNotExist."""
     for receiver, link in self._links(one, other, one_way=False):
         fault = replace(link, loss=loss)
         receiver.firewall.delete(self.chain, fault)

@@ -145,7 +145,7 @@ class Network:
         return namespace
 
     def place(self, members: Iterable[ClusterMember]) -> dict[str, NetworkHost]:
-        """Assign each member its own namespace, effective at its next start. Return the hosts by name."""
+        """Give each member its own namespace when it next starts. Return the hosts by member name."""
         hosts = {}
         for member in members:
             namespace = self.add(member.client_port)

@@ -43,8 +43,8 @@ def keep_reserved(ports: Sequence[int]) -> Iterator[Sequence[int]]:
 def _reserved_port() -> int:
     """Return a free port, reserved by leaving a closed connection on it in the TIME_WAIT state.
 
-    Until TIME_WAIT expires, only sockets with SO_REUSEADDR can bind to the port. Servers set this option. The
-    search for a free port does not, so it skips reserved ports.
+    Until TIME_WAIT expires, only sockets with SO_REUSEADDR can bind to the port. Servers set this option, but
+    the search for a free port does not set it and therefore skips reserved ports.
     """
     while True:
         port = random.choice(PORTS)

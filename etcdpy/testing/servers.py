@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 __all__ = ["Cluster", "ClusterMember", "Etcd", "MemberFailed", "NoLeaderFound", "Servers"]
 
 HOST: Final = "127.0.0.1"
-# Half of etcd's default timeouts. A tenth would cause spurious elections on a busy machine, and the defaults
-# would slow down tests that wait for leases or elections.
+# Half of etcd's default timeouts. A tenth of the defaults would cause spurious elections on a busy machine,
+# and the full defaults would slow down tests that wait for leases or elections.
 TIMES: Final = ("--heartbeat-interval=50", "--election-timeout=500")
 # Skipping fsync loses data only if the machine crashes, not if the process is killed.
 OWN_FLAGS: Final = ("--unsafe-no-fsync", "--socket-reuse-port")
@@ -74,7 +74,7 @@ class Etcd:
         return self._member.is_running
 
     def client(self, **settings: Any) -> Client:
-        """Return a client, which the caller must close. `settings` go to `etcdpy.client.Client`."""
+        """Return a client that the caller must close. `settings` are passed to `etcdpy.client.Client`."""
         return self._cluster.client(**settings)
 
     def async_client(self, **settings: Any) -> AsyncClient:
@@ -82,7 +82,7 @@ class Etcd:
         return self._cluster.async_client(**settings)
 
     def start(self) -> None:
-        """Start the server on the same port and data, and wait until it is ready. Raises MemberFailed."""
+        """Start the server with the same port and data, and wait until it is ready. Raises MemberFailed."""
         self._cluster.start_member(self._member)
 
     def stop(self) -> None:

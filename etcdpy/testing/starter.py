@@ -59,7 +59,7 @@ def can_fork() -> bool:
 
 
 class StartedProcess:
-    """A member's process, with the part of `subprocess.Popen` that `Cluster` uses."""
+    """A member's process. Implements the part of `subprocess.Popen` that `Cluster` uses."""
 
     def __init__(self, starter: Starter, pid: int) -> None:
         self.pid = pid
@@ -67,7 +67,7 @@ class StartedProcess:
         self._starter = starter
 
     def poll(self) -> int | None:
-        """Return the exit code, negative for a signal; None while the process runs."""
+        """Return the exit code (negative if killed by a signal), or None if the process is running."""
         if self.returncode is None:
             self.returncode = self._starter.send(do="wait", pid=self.pid, seconds=0)
         return self.returncode

@@ -1,6 +1,6 @@
 """Coordination built on keys, leases and watches: locks, elections, semaphores, queues and discovery.
 
-    waiting_line        the wait queue under most recipes: each client writes a key and waits for older keys
+    waiting_line        the wait queue behind most recipes: clients write keys and are served oldest first
     lock, election      `Lock` and `Election`; `lock_queue` writes their keys, one per lease
     semaphore           `Semaphore`; `unique_entry` writes its keys and those of queue workers, one per claim
     work_queue          `WorkQueue`: adding items, and listing and retrying dead letters
@@ -10,5 +10,5 @@
     discovery           service registration and discovery
     transaction         `client.transact`: optimistic read-modify-write
 
-The keys are compatible with those of earlier releases, and for locks, elections and discovery with etcd's.
+All recipes are compatible with earlier releases. Locks, elections and discovery also use etcd's key format.
 """

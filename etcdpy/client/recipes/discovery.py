@@ -1,4 +1,4 @@
-"""Service discovery with the keys and values of `naming/endpoints` in etcd's Go client.
+"""Service discovery, using the same key and value format as `naming/endpoints` in etcd's Go client.
 
 Each instance of a service has the key `SERVICE/NAME`, attached to its lease. The value is JSON:
 `{"Op":0,"Addr":"10.0.0.1:80","Metadata":null}`.
@@ -93,11 +93,11 @@ class BaseService(BaseView[Instance]):
 
 
 class Service(BaseService, View[Instance]):
-    """A `View` of the instances of a service, by their keys."""
+    """A `View` that maps keys to the registered instances of a service."""
 
 
 class AsyncService(BaseService, AsyncView[Instance]):
-    """An `AsyncView` of the instances of a service, by their keys."""
+    """An `AsyncView` that maps keys to the registered instances of a service."""
 
 
 class BaseRegistration:
@@ -121,7 +121,7 @@ class BaseRegistration:
         self._written_with = 0
         """The lease with which the key was last written."""
         self._unseen_revision = 0
-        """The revision of our last write. Until the follower reaches it, the key only seems missing."""
+        """The revision of our last write. The key may appear missing until the follower reaches it."""
         self._follower = Follower(client._caller, self.key, None, is_async=isinstance(self, AsyncMixin))
 
     @property
@@ -189,8 +189,8 @@ class BaseRegistration:
             return False
         self._unseen_revision = 0  # a restore may lower the revision
         kv = snapshot.kv(self.key)
-        # A key with a different lease belongs to another process. Overwriting it would start an endless
-        # fight.
+        # A key with a different lease belongs to another process. If we overwrote it, the two processes would
+        # keep overwriting each other.
         return kv is None or kv.lease == 0 or (kv.lease == lease.id and kv.value != self._value)
 
     async def _write(self) -> None:

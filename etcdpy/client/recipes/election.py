@@ -1,4 +1,4 @@
-"""Leader election: one candidate is the leader at a time, and any client can observe which one."""
+"""Leader election: at most one candidate leads at a time, and any client can observe the leader."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class BaseElection(QueueEntry):
 
     @sync_or_async
     async def resign(self) -> None:
-        """Resign as leader, or make a running `campaign` raise NotHeld. Otherwise do nothing."""
+        """Give up the leadership, if this client has it. A running `campaign` raises NotHeld."""
         await self._release()
 
     @sync_or_async
@@ -53,16 +53,16 @@ class BaseElection(QueueEntry):
 
     @sync_or_async_iterator
     async def observe(self) -> AsyncIterator[KeyValue]:
-        """Iterate over the leaders: the current one, then every new leader and every proclaimed value.
+        """Yield the current leader, then yield again whenever the leader changes or proclaims a value.
 
-        A leader is skipped if the next one took over in the same revision.
+        A leader is skipped if its successor took over in the same revision.
         """
         async with aclosing(self._observe()) as leaders:
             async for _, leader in leaders:
                 yield leader
 
     async def _observe(self) -> AsyncGenerator[tuple[Header, KeyValue]]:
-        """Yield each leader together with a header whose revision is when that leader was observed."""
+        """Yield each leader together with a header that holds the revision at which it was observed."""
         last_revision = 0
         while True:
             found = await self._client._run(op.get(prefix(self._prefix)))

@@ -9,8 +9,8 @@ from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 class BaseLock(QueueEntry):
     """Base class of `Lock` and `AsyncLock`. A lock is held by a client, not by a thread or task.
 
-    A lock is held only while its lease is held. Once the lock is lost, `check` raises an error. To prevent a
-    write after such a loss, add `condition` to the write's transaction.
+    A lock is held only while its lease is held. Once the lock is lost, `check` raises an error. To make sure
+    that a write fails if the lock has been lost, send it in a transaction guarded by `condition`.
     """
 
     @sync_or_async
@@ -18,8 +18,8 @@ class BaseLock(QueueEntry):
         """Acquire the lock. Return False if it does not become available within `timeout` seconds.
 
         Raises:
-            LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
-            NotHeld: this object, or its lease, already holds the lock or is waiting for it.
+            LeaseNotFound, DeadlineExceeded: the lease was lost during the wait.
+            NotHeld: the lock is already held or requested through this object, or with the same lease.
         """
         return await self._acquire(b"", timeout)
 

@@ -1,7 +1,7 @@
 """Wait-queue keys of locks and elections. A key consists of the name, a slash, and the lease id.
 
-etcd's Go recipes, its Lock and Election services, and `etcdctl lock` and `elect` use the same keys, so mutual
-exclusion also holds between them and this client.
+etcd's Go recipes, its Lock and Election services, `etcdctl lock` and `etcdctl elect` all use the same keys,
+so mutual exclusion also holds between them and this client.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LATE_WRITE_CHECK_S: Final = 5.0
 
 
 class QueueEntry(LineEntry):
-    """A participant in a wait queue whose key is named after its lease, so a lease can queue only once."""
+    """A participant in a wait queue. Its key is named after its lease, so each lease can queue only once."""
 
     def __init__(self, client: LineCalls, name: Key, ttl: int, lease: Lease | AsyncLease | None) -> None:
         super().__init__(client, as_bytes(name), as_bytes(name) + b"/", ttl, lease)
@@ -51,11 +51,11 @@ class QueueEntry(LineEntry):
         return True
 
     def _name_in_client(self, lease: Lease | AsyncLease) -> tuple[int, bytes]:
-        """Return an id for the key that is unique across namespaces, since those can share a lease."""
+        """Return an id for the key. It includes the namespace, because namespaces can share a lease."""
         return lease.id, self._client._caller.cluster_key(self._prefix)
 
     def _reserve_key(self, claim: Claim) -> Claim:
-        """Reserve the lease's key for `claim` unless it is taken. Return the claim that reserved the key."""
+        """Reserve the lease's key for `claim` if it is free. Return the claim that has the reservation."""
         assert claim.lease is not None
         claims, name = _claims_of(claim.lease), self._name_in_client(claim.lease)
         with claim.lease._stream.lock:
@@ -141,7 +141,7 @@ class QueueEntry(LineEntry):
 
 
 def _claims_of(lease: Lease | AsyncLease) -> ClaimRegistry:
-    """Return the registry of the client that renews a lease, which several clients may use for locks."""
+    """Return the claim registry of the client that renews a lease. Other clients may share the lease."""
     assert isinstance(lease._client, LineCalls)
     return lease._client._claims
 

@@ -81,22 +81,22 @@ class BaseQueueItem(UniqueEntry):
     ) -> None:
         """Remove the item from the queue, if this worker still holds it.
 
-        If a member fails, the request is retried for as long as the lease is held. It is applied only once.
+        If a member fails, the request is retried while the lease is held, but it is never applied twice.
 
         Args:
             then: operations built with `op`. They are applied if and only if the item is removed.
             when: additional conditions, built with `compare`.
 
         Raises:
-            NotHeld, LeaseNotFound, DeadlineExceeded: the item is no longer held. It is delivered again,
-                unless the error has `maybe_applied` and the request was applied.
+            NotHeld, LeaseNotFound, DeadlineExceeded: the item is no longer held, and will be redelivered. If
+                the error has `maybe_applied` set, the item may have been removed instead.
             Conflict: a condition in `when` is false. The item is still held.
         """
         await self._done(then, when)
 
     @sync_or_async
     async def release(self) -> None:
-        """Return the item to the front of the queue. Does nothing after `done` or another `release`.
+        """Return the item to the front of the queue. Does nothing if it is already done or released.
 
         The queue's `retry_delay` and `max_deliveries` apply.
         """
@@ -130,7 +130,7 @@ class BaseQueueItem(UniqueEntry):
                 await self._transport.sleep(self._client._caller.rng.uniform(0, CONFLICT_PAUSE_S))
 
     async def _take_out_of_turn(self, claim: Claim) -> bool:
-        """Bypass the wait queue and take a ready item, so that `get` times out only if none is ready."""
+        """Take an available item out of turn, so that `get` times out only if no item is available."""
         claim.deadline = time.monotonic()
         return await self._take_turn(claim)
 
@@ -180,8 +180,7 @@ class BaseQueueItem(UniqueEntry):
         except ResourceExhausted as error:
             if not is_response_too_large(error):
                 raise
-            # Count this as a failed delivery, or the oversized item would block the queue despite the retry
-            # policy.
+            # Count a failed delivery, so that the retry policy can stop the item from blocking the queue.
             text = (
                 f"the item {delivery.id.decode()} of {self._name!r} exceeds `max_message_bytes`: {error.text}"
             )
@@ -252,7 +251,7 @@ class BaseQueueItem(UniqueEntry):
         return reads_of(await self._repeat(claim, send))[0].kv
 
     async def _exit(self, error: BaseException | None) -> None:
-        """Complete the item if its `with` block neither raised nor called `done`; otherwise release it."""
+        """Complete the item, unless its `with` block raised or called `done`. Then give up the claim."""
         claim = self._claim
         if claim is None:
             return
@@ -297,13 +296,13 @@ class BaseQueueItem(UniqueEntry):
                 await self._client._send(rpcs.TXN, txn.request, repeatable=True)
 
     async def _record_failure(self, claim: Claim) -> None:
-        """Delay the item or make it a dead letter. Safe to retry, because the write ends the ownership."""
+        """Delay the item or make it a dead letter. Safe to retry, because the write deletes the owner key."""
         delivery, is_owner = self._delivery, self._condition_of(claim)
         assert delivery is not None
         if claim.lease is None or not claim.lease.is_held:
             return
         value = None if self._is_too_large else self.value
-        if value is None:  # the oversized response also held the owner key's revision
+        if value is None:  # the owner key's revision was lost with the oversized response
             is_owner = compare.value(self._keys.owner(delivery), "==", _token(claim))
         if self._policy.is_exhausted(delivery.attempt):
             await self._bury(delivery, [is_owner], value, delivery.count, self._error)
@@ -351,8 +350,8 @@ def _token(claim: Claim) -> bytes:
 
 
 class QueueItem(BaseQueueItem, SyncResource):
-    """A queue item. Its `with` block completes it, or returns it to the queue on an exception."""
+    """A queue item. Leaving its `with` block completes it. An exception returns it to the queue."""
 
 
 class AsyncQueueItem(BaseQueueItem, AsyncResource):
-    """A queue item. Its `async with` block completes it, or returns it to the queue on an exception."""
+    """A queue item. Leaving its `async with` block completes it. An exception returns it to the queue."""

@@ -1,8 +1,8 @@
 """The keys of a work queue, and the transactions that change them. This module sends no requests.
 
-Below `NAME.queue/` are the workers' wait queue (see `unique_entry`) and these keys:
+The prefix `NAME.queue/` contains the workers' wait queue (see `unique_entry`) and these keys:
 
-    items/ID        an item, from its put until it is done. Ids begin with a revision and define the order.
+    items/ID        an item that is not done yet. Ids begin with a revision and define the order.
     cursor          an id. Every item before it is in a slot, so a search for new items starts here.
     slots/N/item    the id of a delivered item. The key's version counts the deliveries.
     slots/N/owner   exists while a worker holds the slot's item; it is attached to the worker's lease.
@@ -10,7 +10,7 @@ Below `NAME.queue/` are the workers' wait queue (see `unique_entry`) and these k
                     attached to a lease that expires no earlier.
     slots/N/dead    marks the item as a dead letter that was too large to be written to `dead/ID`. It stores
                     the dead letter's header; the value stays in `items/ID`.
-    attempts/N      an id, and how often workers with a retry policy took that item from slot N. Other
+    attempts/N      an item id, and how many times workers with a retry policy took it from slot N. Other
                     workers are not counted: they retry at once, so an outage would use up the limit.
     dead/ID         a dead letter (see `queue_retries`), which replaces the item and its slot.
     added/TOKEN     the receipt of a put, which makes the put safe to retry. It expires.
@@ -20,10 +20,10 @@ worker takes an item and leaves the wait queue in one transaction. The wait queu
 avoids conflicts; the conditions of a `Delivery` alone ensure that no two workers take the same item.
 
 Earlier releases treat every slot key other than `item` as an owner. They therefore skip a `dead` item, and
-deliver a delayed item only after the lease of its delay has expired.
+deliver a delayed item only after the lease on its `delay` key has expired.
 
 A server scans tombstones until they are compacted. To avoid them, slots are reused and no read starts before
-the cursor. Taking an item therefore costs the same after 100,000 earlier items.
+the cursor. Taking an item is therefore no slower after 100,000 items have been processed.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from etcdpy.client.compare import Compare
     from etcdpy.client.results import KeyValue, TxnResult
 
-# Sizes, in revisions after the cursor, of the ranges that are searched for new items before the whole queue
-# is. Small ranges are cheaper, because etcd counts all keys in a range even if the read has a limit.
+# A search for new items first tries ranges that extend this many revisions past the cursor, and then the
+# whole queue. Small ranges are cheaper, because etcd counts all keys in a range even if the read has a limit.
 _SEARCH_REVISIONS: Final = (16, 2048)
 _REVISION_DIGITS: Final = 16
 _PADDING_BYTES: Final = 1024
@@ -68,7 +68,7 @@ class QueueState:
 
 @dataclass(slots=True)
 class Delivery:
-    """An item that a worker is about to take, and the conditions that verify it is still the next item."""
+    """An item that a worker is about to take, with conditions that check that it is still next in line."""
 
     id: bytes
     slot: bytes
@@ -106,8 +106,8 @@ class QueueKeys:
             [
                 op.put(receipt, b"", lease=lease),
                 *(op.put(self.items + id, value) for id, value in zip(ids, values, strict=True)),
-                # Rewind the cursor if it has passed these ids, because a concurrent put's items were
-                # delivered first.
+                # Rewind the cursor if it has passed these ids. That happens if the items of a concurrent put
+                # were delivered first.
                 op.txn(compare.value(self.cursor, ">", ids[0]), op.put(self.cursor, ids[0])),
             ],
         )
@@ -151,7 +151,7 @@ class QueueKeys:
         return Delivery(id, slot, kv.version + 1, [compare.mod_revision(kv.key, "==", kv.mod_revision)])
 
     def searches(self, state: QueueState) -> Iterator[op.KeyOperation[GetResult]]:
-        """Yield reads of growing ranges of items. The caller stops once `find_new` finds an item."""
+        """Yield reads that cover ever larger ranges of items. The caller stops once `find_new` succeeds."""
         start = self.items + state.cursor
         limit = 1 + sum(kv.value >= state.cursor for kv in state.delivered.values())
         for span in _SEARCH_REVISIONS if state.cursor else ():
@@ -229,7 +229,7 @@ class QueueKeys:
         return op.txn([*conditions, compare.exists(item)], [*writes, *reads], [clear_slot, *reads])
 
     def finish(self, delivery: Delivery) -> list[op.KeyOperation[object]]:
-        """Return the operations that complete an item. The owner key's version is bumped to record this."""
+        """Return the operations that complete an item. They bump the owner key's version as a record."""
         return [
             op.delete(self.items + delivery.id),
             op.delete(self._slot(delivery)),
@@ -287,8 +287,8 @@ class QueueKeys:
         return op.txn(is_unchanged, [op.delete(letter.key), *writes])
 
     def _rewind(self, id: bytes) -> op.KeyOperation[object]:
-        # Write the cursor even if its value stays the same. That invalidates the `Delivery` of a worker that
-        # saw the item in its old slot, and would otherwise skip the item.
+        # Write the cursor even if its value stays the same. This invalidates the `Delivery` of any worker
+        # that saw the item in its old slot. Such a worker would otherwise skip the item.
         rewind = op.txn(
             compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, None)
         )

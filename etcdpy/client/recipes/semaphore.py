@@ -24,8 +24,8 @@ _LIMIT_MAX: Final = 2**62
 class BaseSemaphore(UniqueEntry):
     """Base class of `Semaphore` and `AsyncSemaphore`. One object holds at most one permit.
 
-    A permit is held only while its lease is held. Once the permit is lost, `check` raises an error. To
-    prevent a write after such a loss, add `condition` to the write's transaction.
+    A permit is held only while its lease is held. Once the permit is lost, `check` raises an error. To make
+    sure that a write fails if the permit has been lost, send it in a transaction guarded by `condition`.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class BaseSemaphore(UniqueEntry):
         """Acquire a permit. Return False if none becomes available within `timeout` seconds.
 
         Raises:
-            LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
+            LeaseNotFound, DeadlineExceeded: the lease was lost during the wait.
             NotHeld: this object already holds a permit or is waiting for one.
         """
         return await self._acquire_permit(timeout)

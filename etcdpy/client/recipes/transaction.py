@@ -1,8 +1,8 @@
-"""Optimistic read-modify-write transactions: a function is run again if another client changed its keys.
+"""Optimistic read-modify-write transactions, which are retried if another client changes the keys they read.
 
-All reads of one attempt see the same revision. The writes are buffered and sent as one etcd transaction, on
-the condition that no key that was read has changed since. If the condition fails, nothing is written and the
-function runs again. A commit that fails with an error is not retried, because its outcome may be unknown.
+All reads in one attempt see the same revision. The writes are buffered and sent as one etcd transaction,
+which succeeds only if none of the keys that were read has changed. Otherwise nothing is written, and the
+user's function runs again. A commit that raises an error is not retried, because its outcome may be unknown.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class BaseTransaction:
 
     @sync_or_async
     async def get(self, key: Key) -> bytes | None:
-        """Return the value of a key, None if it does not exist. Writes of this attempt are visible."""
+        """Return the value of a key, or None if it is missing. Sees earlier writes in this transaction."""
         name = as_bytes(key)
         if name not in self._values:
             found = await self._client._run(op.get(name, revision=self._revision))

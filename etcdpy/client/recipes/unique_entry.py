@@ -1,6 +1,6 @@
 """Wait-queue keys of semaphores and work queues. Each claim writes a unique key.
 
-All keys of such a recipe begin with its name and its kind, such as `jobs.queue/`. Below that prefix are:
+All keys of such a recipe begin with its name and its kind, such as `jobs.queue/`. The prefix contains:
 
     line/ENTRY    a client's key in the wait queue
     left/ENTRY    blocks a delayed write of `line/ENTRY`; it expires with the claim's lease
@@ -24,7 +24,7 @@ _KINDS: Final = (b".semaphore/", b".queue/")
 
 
 def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
-    """Return a recipe's key prefix. Raises ValueError for a name whose keys could overlap another's."""
+    """Return a recipe's key prefix. Raises ValueError if its keys could overlap those of another recipe."""
     start = as_bytes(name)
     if not start:
         raise ValueError(f"the name of a {kind} is empty")
@@ -35,15 +35,15 @@ def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
 
 
 class UniqueEntry(LineEntry):
-    """A participant in a wait queue whose key is unique, so that one lease can queue several times."""
+    """A participant in a wait queue. Its key is unique, so the same lease can queue several times."""
 
     def __init__(self, client: LineCalls, base: bytes, ttl: int, lease: Lease | AsyncLease | None) -> None:
         super().__init__(client, base.rpartition(b".")[0], base + b"line/", ttl, lease)
         self._base = base
 
     def _new_entry_name(self) -> bytes:
-        # A waiter watches the key range of its predecessors. The timestamp sorts keys in queue order, so that
-        # range contains few other keys. A wrong clock only causes unnecessary events.
+        # A waiter watches the key range that spans its predecessors. The timestamp sorts the keys in queue
+        # order, which keeps most other keys out of that range. A wrong clock only causes unnecessary events.
         return b"%016x-%s" % (time.time_ns(), os.urandom(8).hex().encode())
 
     def _left_key(self, claim: Claim) -> bytes:
@@ -68,6 +68,6 @@ class UniqueEntry(LineEntry):
             # A frozen member may still apply the write and create an orphaned key. The write is conditional
             # on the absence of the `left` key, so create that key.
             return [op.delete(claim.key), op.put(self._left_key(claim), b"", lease=claim.lease.id)]
-        if not claim.revision:  # the write failed, and such a key is never reused
+        if not claim.revision:  # the write failed, so this key will never be reused
             return [op.delete(claim.key)]
         return [op.txn(claim.key_exists, op.delete(claim.key))]

@@ -1,8 +1,8 @@
-"""The wait queue ("line" in names) on which locks, elections, semaphores and work queues are built.
+"""The wait queue behind locks, elections, semaphores and work queues. Identifiers call it a "line".
 
-Each client writes a key below a common prefix, attached to its lease. The keys are ordered by creation
+Each client writes a key under a common prefix and attaches it to its lease. The keys are ordered by creation
 revision. A client becomes an owner when the number of older keys is below the limit, which is 1 except for
-semaphores. That number can only fall, so the client stays an owner until its own key is deleted.
+semaphores. The number of older keys can only fall, so the client stays an owner until its own key is deleted.
 
 A waiter reads and watches only the keys directly before its own. Deleting a key therefore wakes only a few
 waiters, however long the queue is.
@@ -10,7 +10,7 @@ waiters, however long the queue is.
 This module does not call etcd's Lock and Election services. Those RPCs block on one member; if that member
 fails, the caller cannot know whether it is queued, owns the lock, or has lost it. A key, in contrast, can be
 read from any member. The waiter thus keeps its position after a member failure and resumes its watch on
-another member. If the position is gone, the loss of the lease signals that.
+another member. If the waiter does lose its position, it finds out because its lease is lost.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class LateWrites:
     """The time on the monotonic clock at which the client stops watching for these writes."""
     values: set[bytes] = field(default_factory=set)
     claimed_revision: int = 0
-    """The key's creation revision in the last claim, whose holder may have dropped the `Lock` object."""
+    """The key's creation revision in the last claim. The holder may have discarded its `Lock` object."""
 
 
 class ClaimRegistry:
@@ -119,7 +119,7 @@ class Claim:
     pid: int = field(default_factory=os.getpid)
     lease: Lease | AsyncLease | None = None
     key: bytes = b""
-    """The claim's key in the wait queue; empty while the key is certain not to exist."""
+    """The claim's key in the wait queue. Empty as long as the key definitely does not exist."""
     revision: int = 0
     watch: BaseWatch | None = None
     is_writing: bool = False
@@ -139,7 +139,7 @@ class Claim:
 
     @property
     def key_exists(self) -> Compare:
-        """The condition that the key of this claim was not deleted."""
+        """A condition that holds as long as this claim's key has not been deleted."""
         return compare.create_revision(self.key, "==", self.revision)
 
     def check(self) -> None:
@@ -211,7 +211,7 @@ class LineEntry(ABC):
 
     @property
     def key(self) -> bytes:
-        """This object's key in the wait queue; empty while it is neither waiting nor an owner."""
+        """This object's key in the wait queue. Empty if this object is neither a waiter nor an owner."""
         claim = self._claim
         return b"" if claim is None else claim.key
 
@@ -222,7 +222,7 @@ class LineEntry(ABC):
 
     @property
     def is_held(self) -> bool:
-        """Whether this client is an owner: it has acquired and not released, and its lease is held."""
+        """Whether this client acquired ownership, has not released it, and still holds its lease."""
         claim = self._owned_claim()
         return claim is not None and claim.lease is not None and claim.lease.is_held
 
@@ -234,7 +234,7 @@ class LineEntry(ABC):
 
     @property
     def condition(self) -> Compare:
-        """A condition for transactions that must only succeed while this client is an owner."""
+        """A transaction condition that is true only while this client is an owner."""
         claim = self._owned_claim()
         if claim is None or claim.pid != os.getpid():
             return compare.create_revision(self._prefix, "==", -1)  # never true
@@ -246,7 +246,7 @@ class LineEntry(ABC):
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until ownership ends, for at most `timeout` seconds. Return `is_lost`."""
+        """Wait up to `timeout` seconds for ownership to end. Return `is_lost`."""
         timeout = checked_timeout(timeout)
         end = math.inf if timeout is None else lease_stream.clock() + timeout
         if (claim := self._owned_claim()) is not None and claim.lease is not None:
@@ -275,7 +275,7 @@ class LineEntry(ABC):
         return True
 
     def _limit_of(self, other: KeyValue) -> int:
-        """Return the maximum number of owners that another client's wait-queue key allows."""
+        """Return the limit on the number of owners that is stored in another client's wait-queue key."""
         return 1
 
     async def _take_turn(self, claim: Claim) -> bool:
@@ -301,7 +301,7 @@ class LineEntry(ABC):
         return Claim(self._lock, self._transport.new_condition(self._lock), deadline, lease=self._given_lease)
 
     def _owned_claim(self) -> Claim | None:
-        """Return the current claim if it has acquired ownership, even if its lease was lost since."""
+        """Return the current claim if it acquired ownership, even if its lease has since been lost."""
         claim = self._claim
         return claim if claim is not None and claim.is_owner else None
 
@@ -456,15 +456,15 @@ class LineEntry(ABC):
     # Joining the wait queue.
 
     async def _wait_for_turn(self, claim: Claim, value: bytes) -> bool:
-        """Write the claim's key and wait until it reaches the queue's front. Return False on timeout."""
+        """Write the claim's key and wait for the claim's turn. Return False on timeout."""
         if not await self._prepare(claim):
             return False
         # Shield the write from cancellation. A cancelled write could be applied after the cleanup has deleted
         # the key, and create it again.
         await self._transport.run_shielded(self._enqueue(claim, value))
         claim.check()
-        # Read the nearest `2 * limit - 1` older keys. The waiter needs fewer than `limit` keys ahead, so it
-        # reads again only after `limit` of these keys are deleted.
+        # Read the nearest `2 * limit - 1` older keys. The waiter can proceed only when fewer than `limit`
+        # keys are ahead, so it does not read again until `limit` of these keys are deleted.
         nearest = op.get(
             prefix(self._prefix),
             sort_by="create",
@@ -501,7 +501,7 @@ class LineEntry(ABC):
                 await self._remove(claim)
 
     def _must_wait(self, ahead: Collection[KeyValue]) -> bool:
-        """Return whether one more owner would exceed our limit, or a limit stored in a key of `ahead`."""
+        """Return whether one more owner would exceed our limit, or the limit of any key in `ahead`."""
         return len(ahead) >= self._limit or any(len(ahead) >= self._limit_of(other) for other in ahead)
 
     async def _wait_until_gone(self, claim: Claim, ahead: GetResult) -> bool:
@@ -541,7 +541,7 @@ class LineEntry(ABC):
             pass  # the key expires, or is deleted in the background
 
     def _abandon(self, claim: Claim) -> bool:
-        """Start withdrawing a claim because the client is closing. Skip an owner and return False."""
+        """Start withdrawing a claim because the client is closing. For an owner, just return False."""
         with claim.lock:
             if claim.is_owner:
                 return False
@@ -556,7 +556,7 @@ class LineEntry(ABC):
         return True
 
     async def _remove(self, claim: Claim) -> None:
-        """Delete the claim's key. On failure, it expires with the claim's own lease or is deleted later."""
+        """Delete the claim's key. If that fails, let the claim's own lease expire, or retry later."""
         is_finished = True
         try:
             await self._before_removal(claim)
@@ -581,7 +581,7 @@ class LineEntry(ABC):
                 self._transport.run_in_background(self._retry_deletion(claim), "unlock")
 
     async def _retry_deletion(self, claim: Claim) -> None:
-        """Retry deleting a key, which would otherwise block the wait queue while its lease is renewed."""
+        """Retry deleting a key that would block the wait queue for as long as its lease is renewed."""
         lease = claim.lease
         assert lease is not None
 

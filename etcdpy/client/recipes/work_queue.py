@@ -56,16 +56,16 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def put(self, value: str | bytes) -> None:
-        """Append an item to the queue. If a member fails, the request is retried without adding it twice.
+        """Append an item to the queue. The request is retried if a member fails, but never applied twice.
 
         Raises:
-            EtcdError: the item was not added, unless the error has `maybe_applied`.
+            EtcdError: the item was not added. If the error has `maybe_applied` set, the outcome is unknown.
         """
         await self._put([as_bytes(value)])
 
     @sync_or_async
     async def put_many(self, values: Iterable[str | bytes]) -> None:
-        """Append up to 100 items atomically, with the guarantees of `put`."""
+        """Append up to 100 items atomically, with the same guarantees as `put`."""
         if isinstance(values, str | bytes):
             raise TypeError("`values` is a collection of items; use `put` for a single one")
         items = [as_bytes(value) for value in values]
@@ -76,14 +76,14 @@ class BaseWorkQueue:
 
     @sync_or_async_resource(QueueItem, AsyncQueueItem)
     async def get(self, timeout: float | None = None) -> QueueItem | AsyncQueueItem:
-        """Wait for the oldest item that no worker holds, and take it. Workers are served in order.
+        """Take the oldest available item, waiting if there is none. Workers are served in arrival order.
 
         The item stays in the queue until it is done. Use it in a `with` block, or call `done` or `release`.
 
         Raises:
             TimeoutError: no item was ready within `timeout` seconds. A delayed item does not count as ready.
             Closed: the client was closed.
-            LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
+            LeaseNotFound, DeadlineExceeded: the lease was lost during the wait.
             ResourceExhausted: the item exceeds `max_message_bytes`. This counts as a failed delivery.
         """
         cls: type[QueueItem | AsyncQueueItem] = AsyncQueueItem if isinstance(self, AsyncMixin) else QueueItem
@@ -95,7 +95,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def size(self) -> int:
-        """Return the number of unfinished items, including held and delayed ones but not dead letters."""
+        """Return the number of unfinished items. Held and delayed items count, but dead letters do not."""
         done = await self._client._run(
             self._keys.read_state(op.get(prefix(self._keys.items), count_only=True))
         )
@@ -106,7 +106,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def dead_letters(self) -> list[DeadLetter]:
-        """Return the items that have used up `max_deliveries`, in the order in which they were put."""
+        """Return the items that have reached `max_deliveries`, in the order in which they were added."""
         letters = []
         for id, marker in (await self._read_dead_in_slots()).items():
             item = await self._client._run(op.get(self._keys.items + id))
@@ -137,7 +137,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def delete_dead_letter(self, letter: DeadLetter | str) -> bool:
-        """Delete a dead letter, given as an object or an id. Return False if the queue does not have it."""
+        """Delete a dead letter, given as an object or an id. Return False if it does not exist."""
         id = _id_of(letter)
         if (await self._client._run(op.delete(self._keys.dead + id))).deleted:
             return True
@@ -171,7 +171,7 @@ class BaseWorkQueue:
                 )
                 if isinstance(error, LeaseNotFound):
                     client._lease_stream.receipts.usable_until = 0.0
-                    # Earlier attempts' receipts expired with the lease, so a retry could add duplicates.
+                    # Earlier receipts expired with the lease, so a retry could add duplicates.
                     txn, can_repeat = None, not maybe_applied
                 else:
                     can_repeat = is_temporary(error) and not isinstance(error, NotSent)

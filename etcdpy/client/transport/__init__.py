@@ -1,11 +1,11 @@
-"""Everything between a client method and the network. This file has the `Transport` interface.
+"""Everything between a client method and the network. This file defines the `Transport` interface.
 
     caller              chooses the endpoint, adds the token, enforces the deadline and retries; read it first
     retry               which errors allow a retry, and the backoff
     sync_transport      sends one RPC to one endpoint, and blocks the calling thread
     async_transport     does the same with `grpc.aio`, and suspends a task
     persistent_stream   base class of the watch and lease streams, which reopen when they break
-    routes              TLS for each endpoint: renewed certificates, and tunnels where grpcio's TLS fails
+    routes              TLS for each endpoint: renewed certificates, and a tunnel if grpcio's TLS fails
     token_cache         the auth token, with one login for all concurrent RPCs
     member_follower     adds the members' client URLs to the endpoints
     srv                 endpoints from DNS SRV records
@@ -58,7 +58,7 @@ class Condition(Protocol):
         ...
 
     async def wait_for(self, is_true: Callable[[], bool], timeout: float | None) -> bool:
-        """Wait at most `timeout` seconds until `is_true` returns True. It is called with the lock held.
+        """Wait up to `timeout` seconds for `is_true` to return True. `is_true` runs with the lock held.
 
         Returns:
             False on timeout.
@@ -70,7 +70,7 @@ class Transport(Protocol):
     """Sends each RPC once, to a given endpoint. Failures are raised as `grpc.RpcError`."""
 
     on_channel: Callable[[], None] | None
-    """Called whenever a channel is opened, which includes the first RPC after a fork."""
+    """Called whenever a channel is opened. That also happens on the first RPC after a fork."""
 
     async def send(
         self,

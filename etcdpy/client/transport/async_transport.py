@@ -1,4 +1,4 @@
-"""Asyncio transport: `grpc.aio` channels, bound to the event loop in which the first one is opened."""
+"""Asyncio transport: `grpc.aio` channels, bound to the event loop that opens the first channel."""
 
 from __future__ import annotations
 
@@ -223,10 +223,10 @@ class AsyncTransport:
     def _forget_shielded(self, task: asyncio.Task[None]) -> None:
         self._shielded.discard(task)
         if not task.cancelled():
-            task.exception()  # retrieve it, or asyncio logs it if the caller has stopped waiting
+            task.exception()  # otherwise asyncio logs the exception if the caller has stopped waiting
 
     async def finish_shielded(self) -> None:
-        """Wait a limited time for the coroutines of `run_shielded`."""
+        """Wait a limited time for the coroutines started by `run_shielded` to finish."""
         forks.reset_if_forked()
         if self._shielded:
             await asyncio.wait(self._shielded, timeout=SHIELDED_WAIT_S)

@@ -44,7 +44,7 @@ _MEMBER_IN_TROUBLE: Final = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusC
 
 
 class Default:
-    """Type of `DEFAULT`, the timeout argument that selects the client's own timeout. None means no limit."""
+    """The type of `DEFAULT`, which selects the client's own timeout, whereas None means no limit."""
 
     def __repr__(self) -> str:
         return "DEFAULT"
@@ -99,7 +99,7 @@ class Caller:
         return caller
 
     def cluster_key(self, key: bytes) -> bytes:
-        """Return a key as the cluster stores it, with the prefix of the namespace."""
+        """Return a key as the cluster stores it, including the namespace prefix."""
         return key if self.namespace is None else self.namespace.prefix + key
 
     @property
@@ -150,7 +150,7 @@ class Caller:
             self._endpoints[:] = [one for one in self._endpoints if one != endpoint] or [endpoint]
 
     def find_endpoint(self, text: str) -> Endpoint:
-        """Return the endpoint with this text, which need not be one of the client's. Raises BadEndpoint."""
+        """Return the client's endpoint with this text, or else parse the text. Raises BadEndpoint."""
         return next((one for one in self._endpoints if one.text == text), None) or Endpoint.parse(text)
 
     # RPCs.
@@ -165,17 +165,17 @@ class Caller:
         repeatable: bool | None = None,
         writes: bool = False,
     ) -> Response:
-        """Send a request and return its response. Retry as far as `retry.py` and the timeout allow.
+        """Send a request and return its response. Retry until the timeout, if the rules in `retry` allow.
 
         Args:
             rpc: for a bidirectional stream, the first response is returned and the stream is cancelled.
-            timeout: seconds for all attempts together; None for no limit.
+            timeout: the total time for all attempts, in seconds; None for no limit.
             endpoint: use only this endpoint.
-            repeatable: overrides the default of `rpc`; see `rpcs`.
+            repeatable: overrides `rpc.repeatable`, which is explained in `rpcs`.
             writes: the RPC changes state although it is repeatable, so its errors must set `maybe_applied`.
 
         Raises:
-            EtcdError: the subclass for the status.
+            EtcdError: the request failed. The subclass depends on the gRPC status.
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)
@@ -280,8 +280,8 @@ class Caller:
     ) -> AsyncIterator[Response]:
         """Send a request and iterate over the stream of responses.
 
-        Until the first response arrives, the request is retried like a read. Later errors are raised. The
-        loop is separate from that of `call`, because only a generator can yield between attempts.
+        Until the first response arrives, the request is retried like a read. Later errors are raised. This
+        method cannot share the retry loop in `call`, because only a generator can yield between attempts.
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)
@@ -339,7 +339,7 @@ class Caller:
         self._token_cache.discard(token)
 
     async def token(self, deadline: float | None) -> str:
-        """Return the token to send, fetched if necessary; empty if none is needed.
+        """Return the auth token, fetching it if necessary. The result is empty if no token is needed.
 
         Raises:
             AuthFailed: the user or the password is wrong.

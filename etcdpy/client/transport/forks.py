@@ -29,7 +29,7 @@ _ADVICE: Final = 'fork before the first call, or start the process with the "spa
 
 
 class Resettable(Protocol):
-    """An object with state that only the process that created it can use."""
+    """An object whose state is usable only in the process that created it."""
 
     def after_fork(self) -> None:
         """Drop the parent's state without sending anything. Called in the child."""
@@ -136,7 +136,7 @@ def _find_refusal() -> str:
 
 
 def _warn_before_fork() -> None:
-    """Warn in the parent if grpcio's epoll threads can abort the child before any of our code runs."""
+    """Warn in the parent if grpcio's epoll threads could abort the child before any of our code runs."""
     if not connected_aio or os.environ.get("GRPC_POLL_STRATEGY") == "poll":
         return
     text = (

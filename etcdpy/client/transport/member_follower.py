@@ -1,7 +1,7 @@
 """Follows the member list in the background, and adds the members' client URLs to a client's endpoints.
 
-The given endpoints always stay, because members often advertise names that clients cannot reach. Such a name
-can also lead to another cluster, so a URL is added only after it has answered with our cluster's id.
+The configured endpoints are never removed, because members often advertise names that clients cannot reach.
+Such a name can also lead to another cluster, so a URL is added only if it answers with our cluster id.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class MemberFollower:
         self._running_in_pid = 0
 
     def start(self) -> None:
-        """Start the background coroutine, unless it runs in this process."""
+        """Start the background coroutine, unless it is already running in this process."""
         if self._running_in_pid != os.getpid():
             self._running_in_pid = os.getpid()
             self._caller.transport.run_in_background(self._run(), "members")
@@ -76,7 +76,7 @@ class MemberFollower:
                 caller.transport.retire(endpoint)
 
     def _parse_if_usable(self, url: str) -> Endpoint | None:
-        """Parse a URL. Return None if it is invalid, drops TLS, or is localhost for a remote cluster."""
+        """Return None for a URL that is invalid, lacks required TLS, or is localhost in a remote cluster."""
         try:
             endpoint = Endpoint.parse(url)
         except BadEndpoint:

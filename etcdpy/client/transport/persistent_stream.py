@@ -40,7 +40,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
         self.caller = caller
         self._lock = caller.transport.new_lock()
         self.last_error: EtcdError | None = None
-        """The error that ended the last stream; None once the next one works."""
+        """The error that ended the last stream. Reset to None when a new stream gets a response."""
         self._rpc = rpc
         self._name = name
         self._stream: Stream[Request, Response] | None = None
@@ -76,7 +76,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
 
     @abstractmethod
     def on_failure(self, error: EtcdError) -> None:
-        """Handle a permanent error: end all watches or leases with it, so that no stream is needed."""
+        """End all watches or leases with this permanent error, so that no stream is needed anymore."""
 
     # Methods for subclasses.
 
@@ -117,7 +117,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
         return True
 
     def reopen(self) -> None:
-        """Cancel the stream. The next one is opened at the next endpoint."""
+        """Cancel the stream, so that it is reopened at the next endpoint."""
         if self._stream is not None:
             self._stream.cancel()
             self._stream = None

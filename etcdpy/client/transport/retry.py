@@ -1,10 +1,10 @@
 """Decides whether a failed RPC is retried, and computes the backoff. Uses no clock and no socket.
 
-The rules match etcd's own client. An RPC that was certainly not sent goes to the next endpoint. A repeatable
-RPC is also retried if it may have been executed. No other RPC is sent twice, with one exception: after a
-rejected token the RPC is retried with a new one, because the server checks the token before it executes the
-request. Only Lock and Campaign check the token again after writing their key, and their retry writes the same
-key because it uses the same lease.
+The rules match etcd's own client. An RPC that was definitely not sent is retried at the next endpoint. A
+repeatable RPC is retried even if it may have been executed. Any other RPC is retried only if its token was
+rejected. That is safe because the server checks the token before it executes the request. Only Lock and
+Campaign check the token again after writing their key. A retry of these uses the same lease, and therefore
+writes the same key.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _OUTCOME_UNKNOWN: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.ABORTED}
 )
 _REFUSALS: Final = ("etcdserver: ", "auth: ", "bcrypt: ", "raft proposal dropped")
-# Errors that mean that the member stopped waiting for the proposal. etcd's Lock and Election services send
+# These errors mean that the member stopped waiting for the proposal. etcd's Lock and Election services send
 # them with code UNKNOWN.
 _INTERRUPTIONS: Final = (
     "etcdserver: request timed out",
@@ -45,9 +45,9 @@ _INTERRUPTIONS: Final = (
     "etcdserver: server stopped",
     "etcdserver: leader changed",
 )
-# Lower-case texts of RESOURCE_EXHAUSTED errors that reject a request before it is executed. Other texts can
-# follow a write: a member that exceeds its quota applies the write before it reports the error, and a
-# response can be too large.
+# Lowercase messages of the RESOURCE_EXHAUSTED errors that reject a request before it is executed. With any
+# other message, the write may have been applied: a member reports an exceeded quota only after it has applied
+# the write, and it may be the response that is too large.
 _REQUEST_LIMITS: Final = (
     "too many requests",
     "sent message larger than max",
@@ -106,7 +106,7 @@ class Attempts:
 
 
 class Backoff:
-    """Computes retry delays: zero until every endpoint has been tried, then exponential per round."""
+    """Computes retry delays: none until every endpoint was tried, then a pause that doubles each round."""
 
     def __init__(self, endpoint_count: int, rng: random.Random) -> None:
         self._endpoint_count = endpoint_count
@@ -135,7 +135,7 @@ def may_have_been_applied(error: EtcdError) -> bool:
     if error.code is Code.RESOURCE_EXHAUSTED:
         return not any(limit in error.text.lower() for limit in _REQUEST_LIMITS)
     if error.code is Code.UNKNOWN:
-        # UNKNOWN covers both etcd's refusals that have no specific code, and failures of proxies.
+        # UNKNOWN is used both for etcd's rejections that have no specific code and for proxy failures.
         return not error.text.startswith(_REFUSALS)
     return error.code in _OUTCOME_UNKNOWN
 
@@ -146,12 +146,12 @@ def is_response_too_large(error: EtcdError) -> bool:
 
 
 def is_token_refused(error: EtcdError) -> bool:
-    """Return whether the server has rejected the token, or a missing one."""
+    """Return whether the server rejected the request because its token was invalid or missing."""
     return is_token_refusal_text(error.text)
 
 
 def is_token_refusal_text(text: str) -> bool:
-    """Return whether a text ends with a token error. Watch cancellations put other text before it."""
+    """Return whether a message ends with a token error. Watch cancellations add a prefix to the error."""
     return text.endswith(_TOKEN_TEXTS)
 
 

@@ -37,22 +37,22 @@ if TYPE_CHECKING:
 
 # Minimum interval between checks for renewed TLS files, and between diagnoses of a failed handshake.
 CHECK_INTERVAL_S: Final = 1.0
-# The wait before a transport checks whether it can close a replaced channel.
+# How long a transport waits before it checks whether it can close a replaced channel.
 RETIRE_S: Final = 2.0
 _HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|peer name|empty address list")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchedTls(Tls):
-    """TLS settings for a proxy, whose event loop must not block on file reads. Give paths, not bytes."""
+    """TLS settings for a proxy, whose event loop must not block on file reads. Pass paths, not bytes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TunneledTls(Tls):
-    """TLS settings for a server's outgoing RPCs. They always use a tunnel, because grpcio is too permissive.
+    """TLS settings for a server's outgoing RPCs, which use a tunnel because grpcio is too permissive.
 
     Attributes:
-        is_strict: reject certificate flaws, instead of only reporting them to `observer`.
+        is_strict: reject flawed certificates, instead of only reporting them to `observer`.
     """
 
     is_strict: bool = True
@@ -81,7 +81,7 @@ class Routes:
         self._lock = forks.new_lock()
         self._is_closed = False
         self._direct: set[Endpoint] = set()
-        """The endpoints that have had a channel with grpcio's own TLS, without a tunnel."""
+        """The endpoints for which a channel was opened with grpcio's own TLS instead of a tunnel."""
         self._tunnels: dict[Endpoint, Tunnel] = {}
         self._outdated: set[Endpoint] = set()
         self._examine_at: dict[Endpoint, float] = {}
@@ -89,7 +89,7 @@ class Routes:
         self.check_at = 0.0
 
     def find(self, endpoint: Endpoint) -> Route:
-        """Return the route for a new channel. Blocks, and raises like `Settings.connection`."""
+        """Return the route for a new channel. Blocks. Raises the same errors as `Settings.connection`."""
         if isinstance(self._tls, TunneledTls) and endpoint.is_secure(self._tls):
             if endpoint not in self._tunnels and not self.open_tunnel(endpoint):
                 raise OSError(self._reasons.get(endpoint, "the client is closed"))
@@ -136,7 +136,7 @@ class Routes:
             self.check_at = time.monotonic() + CHECK_INTERVAL_S if self._stamps else math.inf
             stamps = self._read_stamps()
             if stamps != self._stamps:
-                # Loading fails while only one of the certificate and the key has been replaced.
+                # Loading fails if the certificate has been replaced but the key has not, or vice versa.
                 with contextlib.suppress(OSError):
                     loaded = self._load()
                     if loaded != self._loaded:

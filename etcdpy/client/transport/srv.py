@@ -1,4 +1,4 @@
-"""Finds the endpoints of a cluster in the SRV records of a domain."""
+"""Finds a cluster's endpoints in the DNS SRV records of a domain."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ def srv_endpoints(
 ) -> tuple[str, ...]:
     """Return the endpoints that DNS lists for a domain, for use as `Client(srv_endpoints("example.com"))`.
 
-    The records are the same as for `etcdctl --discovery-srv`: `_etcd-client-ssl._tcp` for https, which come
-    first, and `_etcd-client._tcp` for http. The function blocks until DNS has answered.
+    It reads the same records as `etcdctl --discovery-srv`: `_etcd-client-ssl._tcp` for https and
+    `_etcd-client._tcp` for http. The https endpoints come first. The call blocks until DNS has answered.
 
     Args:
         name: selects one of several clusters in the domain: `_etcd-client-NAME._tcp`.

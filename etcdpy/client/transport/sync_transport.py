@@ -111,7 +111,7 @@ class SyncTransport:
         self._closing = threading.Event()
         self._lock = forks.new_lock()
         self._callbacks: dict[threading.Thread, float] = {}
-        """The threads that run callbacks, each with the deadline for joining it."""
+        """Maps each thread that runs a callback to the deadline for joining that thread."""
         forks.register(self)
 
     def after_fork(self) -> None:
@@ -260,7 +260,7 @@ class SyncTransport:
                 channel.close()
 
     def _begin_call(self, endpoint: Endpoint) -> object:
-        """Register an RPC and return its call id. Call before `_method`, so that its channel stays open."""
+        """Register an RPC and return its id. Call this before `_method` to keep the RPC's channel open."""
         forks.reset_if_forked()
         if time.monotonic() >= self._routes.check_at:
             self._retire_outdated()
@@ -303,7 +303,7 @@ class SyncTransport:
 
 
 def _report_unprepared_gevent() -> None:
-    """Log an error with the remedy if waiting for a stream would block all gevent greenlets."""
+    """Log an error that explains the fix if waiting for a stream would block all gevent greenlets."""
     monkey = sys.modules.get("gevent.monkey")
     if monkey and monkey.is_module_patched("threading") and "grpc.experimental.gevent" not in sys.modules:
         logging.getLogger("etcdpy.client").error(

@@ -1,6 +1,6 @@
 """Caches the client's auth token. Concurrent RPCs that need a token share a single login.
 
-Checking a password costs the server tens of milliseconds, and an expired token makes all RPCs need a new one
+Checking a password costs the server tens of milliseconds, and when a token expires, all RPCs need a new token
 at the same time.
 """
 
@@ -61,7 +61,7 @@ class TokenCache:
                 self._value = None
 
     async def get(self, deadline: float | None) -> str:
-        """Return the token, fetched if necessary. Raises AuthFailed or another EtcdError."""
+        """Return the token, fetching it if necessary. Raises AuthFailed or another EtcdError."""
         own = _Fetch()
         while True:
             with self._lock:

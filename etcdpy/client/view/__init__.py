@@ -1,4 +1,4 @@
-"""Views: read-only mappings that follow a range of keys in the cluster. This file has the public classes.
+"""Views: read-only mappings that mirror a range of keys in the cluster. This file defines the public classes.
 
 follower    the background coroutine that keeps a view current and reconnects; read it first
 session     one connection: the initial read, the watch, and the checks for a lagging or restored cluster
@@ -37,15 +37,15 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 D = TypeVar("D")
 _Copies = dict[object, tuple["ViewSnapshot[Any, Any]", list[Any]]]
-"""The `dict(view)` copies in progress, by call site: a snapshot and its remaining keys in reverse order."""
+"""The `dict(view)` calls in progress, by call site. Each has a snapshot and its unread keys, reversed."""
 
 
 class _CopyableKeys(KeysView[K]):
     """A snapshot's keys. They make `dict(view)` and `{**view}` read all values from that same snapshot.
 
-    Both call `keys`, iterate over the result and look up each key. A program that does the same in its own
-    loop must get current values instead. Only the call site distinguishes the two cases: a copy runs entirely
-    within one bytecode instruction of its caller.
+    Both expressions call `keys`, iterate over the result and look up each key. A program that does the same
+    in its own loop must get current values instead. Only the call site distinguishes the two cases: a copy
+    runs entirely within one bytecode instruction of its caller.
     """
 
     __slots__ = ("_copies", "_site", "_snapshot")
@@ -64,7 +64,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
     """Base class of `View` and `AsyncView`. Reads are local and are safe from any thread.
 
     Each read, iteration or copy sees one revision; use `snapshot` for several reads at the same revision.
-    Look-ups accept bytes and text. Decoded values are shared between all readers, so do not modify them.
+    Keys can be looked up as `bytes` or `str`. All readers share the decoded values, so do not modify them.
     """
 
     def __init__(
@@ -99,23 +99,23 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
 
     @property
     def revision(self) -> int:
-        """The revision of the contents. It can decrease if the cluster is restored from a backup."""
+        """The revision that the view shows. It can decrease if the cluster is restored from a backup."""
         return self.snapshot().revision
 
     @property
     def errors(self) -> dict[K, Exception]:
-        """The keys whose values `decode` has rejected, each with its exception."""
+        """The keys whose values could not be decoded, mapped to the exception that `decode` raised."""
         return self.snapshot().errors
 
     @property
     def is_connected(self) -> bool:
-        """Whether the view is following the cluster. If not, it keeps its contents and reconnects."""
+        """Whether the view is connected. A disconnected view keeps its contents and tries to reconnect."""
         self._follower.resume_if_forked()
         return self._follower.is_connected
 
     @property
     def connection_error(self) -> EtcdError | None:
-        """The error of the last failed connection or attempt; None once the view has reconnected."""
+        """Why the connection broke or the last attempt to connect failed. None once the view reconnects."""
         return self._follower.error
 
     @sync_or_async
@@ -123,8 +123,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         """Wait until the view is connected and shows this revision or a later one.
 
         Args:
-            revision: for example `client.put(...).header.revision`. It need not have changed a key of the
-                view.
+            revision: for example `client.put(...).header.revision`. The write can be outside the view.
             timeout: seconds, or None for no limit. The default is the client's timeout.
 
         Raises:
@@ -146,7 +145,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
 
     @sync_or_async
     async def close(self) -> None:
-        """Stop following the cluster, and end iterators and callbacks. The last contents stay readable."""
+        """Stop updating the view, and end its iterators and callbacks. Its contents remain readable."""
         self._follower.close()
 
     @overload
@@ -158,15 +157,15 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         return self.snapshot().get(key, default)
 
     def keys(self) -> KeysView[K]:
-        """Return the keys of the current revision, in order."""
+        """Return the keys at the current revision, in order."""
         return _CopyableKeys(self.snapshot(), _call_site(), self._copies)
 
     def values(self) -> ValuesView[T]:
-        """Return the values of the current revision, in key order."""
+        """Return the values at the current revision, in key order."""
         return self.snapshot().values()
 
     def items(self) -> ItemsView[K, T]:
-        """Return the keys and values of the current revision, in key order."""
+        """Return the keys and values at the current revision, in key order."""
         return self.snapshot().items()
 
     def __getitem__(self, key: Key) -> T:
@@ -214,7 +213,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
 
 
 class View(BaseView[T, K], SyncResource):
-    """A read-only mapping that follows the cluster. Leaving its `with` block closes it."""
+    """A read-only mapping that stays in sync with the cluster. Leaving its `with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> Changes[T, K]:
         """Return an iterator over all future changes, grouped into change sets.
@@ -228,9 +227,9 @@ class View(BaseView[T, K], SyncResource):
     def on_change(
         self, callback: Callable[[ChangeSet[T, K]], object], *, initial: bool = False
     ) -> Callable[[], None]:
-        """Call a function with each future change set. Return a function that unsubscribes it.
+        """Call `callback` with each future change set. Return a function that unsubscribes the callback.
 
-        Each callback runs in its own thread, so it may block. Its exceptions are logged.
+        Each callback runs in its own thread, so it may block. Any exception that it raises is logged.
 
         Args:
             initial: as for `changes`.
@@ -241,7 +240,7 @@ class View(BaseView[T, K], SyncResource):
 
 
 class AsyncView(BaseView[T, K], AsyncResource):
-    """A read-only mapping that follows the cluster. Leaving its `async with` block closes it."""
+    """A read-only mapping that stays in sync with the cluster. Leaving its `async with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> AsyncChanges[T, K]:
         """Return an asynchronous iterator over all future changes, grouped into change sets.
@@ -254,7 +253,7 @@ class AsyncView(BaseView[T, K], AsyncResource):
     def on_change(
         self, callback: Callable[[ChangeSet[T, K]], object], *, initial: bool = False
     ) -> Callable[[], None]:
-        """Call a function with each future change set. Return a function that unsubscribes it.
+        """Call `callback` with each future change set. Return a function that unsubscribes the callback.
 
         Each callback runs in its own task. A coroutine function is awaited and may be slow; an ordinary
         function must not block. Exceptions are logged.

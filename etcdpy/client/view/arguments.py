@@ -1,4 +1,4 @@
-"""Validates the arguments of views and service discovery, so that mistakes raise in the caller."""
+"""Validates the arguments of views and service discovery, so that errors are raised at the call site."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def check_keys(keys: Keys) -> None:
 
 
 def check_function(name: str, function: object, argument: str) -> None:
-    """Raise TypeError unless `function` accepts one argument. `argument` describes it in the message."""
+    """Raise TypeError unless `function` accepts one argument. The error message calls that `argument`."""
     if not callable(function):
         raise TypeError(f"`{name}` is a function, not {type(function).__name__}")
     try:

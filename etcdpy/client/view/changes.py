@@ -1,7 +1,8 @@
 """Delivers the changes of a view to iterators and callbacks, each at its own pace.
 
-The view never waits for a reader. It keeps a bounded backlog for each one. If the backlog overflows, the view
-keeps only the snapshot that the reader saw last, and the reader gets the differences from that snapshot.
+The view never waits for a reader. It keeps a bounded backlog for each reader. If the backlog overflows, the
+view keeps only the snapshot that the reader saw last, and the reader gets the differences between that
+snapshot and the current one.
 """
 
 from __future__ import annotations
@@ -34,15 +35,15 @@ _CHANGE_OVERHEAD_BYTES: Final = 500
 
 @dataclass(slots=True)
 class Change(Generic[T, K]):
-    """One change of one key of a view.
+    """A change to a single key in a view.
 
     Attributes:
         type: "invalid" means that the new value cannot be decoded. The key is then missing from the view,
-            unless the view keeps its last good value.
+            unless `keep_last_good` is set.
         value: the key's value in the view after the change, or None.
         previous: the key's value in the view before the change, or None.
-        revision: the revision of the write. For a deletion that was found by comparing snapshots, the
-            revision of the change set.
+        revision: the revision of the write. If a deletion was detected by comparing snapshots, this is the
+            revision of the change set instead.
         error: for "invalid", the exception that `decode` raised.
     """
 
@@ -56,11 +57,11 @@ class Change(Generic[T, K]):
 
 @dataclass(slots=True)
 class ChangeSet(Generic[T, K]):
-    """All changes since the previous change set: one or more whole transactions. Iterating yields them.
+    """All changes since the previous change set. It is iterable, and never splits a transaction.
 
     Attributes:
         changes: the changes, oldest first. After a reconnection or a backlog overflow, only the last change
-            of each key.
+            to each key is included.
         snapshot: the contents of the view after these changes.
     """
 
@@ -109,7 +110,7 @@ class BaseChanges(Generic[T, K]):
         self._close()
 
     def _add(self, transitions: list[Transition] | None, size_bytes: int) -> None:
-        """Append to the backlog; None means that the changes are unknown. Needs the follower's lock."""
+        """Append to the backlog; None stands for unknown changes. The follower's lock must be held."""
         self._backlog_bytes += size_bytes
         if transitions is None or self._backlog is None or self._backlog_bytes > BACKLOG_BYTES_MAX:
             self._backlog = None
@@ -175,7 +176,7 @@ class BaseChanges(Generic[T, K]):
 
 
 class Changes(BaseChanges[T, K], SyncResource):
-    """An iterator over the change sets of a view. Closing it or the view, from any thread, ends it."""
+    """An iterator over a view's change sets. It ends when any thread closes the iterator or the view."""
 
     def __iter__(self) -> Self:
         return self
@@ -188,7 +189,7 @@ class Changes(BaseChanges[T, K], SyncResource):
 
 
 class AsyncChanges(BaseChanges[T, K], AsyncResource):
-    """An asynchronous iterator over the change sets of a view. Closing it or the view ends it."""
+    """An asynchronous iterator over a view's change sets. It ends when it or the view is closed."""
 
     def __aiter__(self) -> Self:
         return self

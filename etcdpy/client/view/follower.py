@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 # Yield to the event loop after decoding this many keys.
 KEYS_PER_TURN: Final = 2000
 # If events arrive less than `BUSY_GAP_S` apart, batch them for `BUSY_PAUSE_S`. Waking the view and its
-# readers for each event would cost more than receiving it.
+# readers for each event would cost more than receiving the event.
 BUSY_GAP_S: Final = 0.001
 BUSY_PAUSE_S: Final = 0.005
 # Initial interval between progress requests while a caller waits for a revision. It doubles each time.
@@ -154,7 +154,7 @@ class Follower:
             self.check_open()
         finally:
             with self.lock:
-                if revision in self._awaited:  # not after a fork
+                if revision in self._awaited:  # a fork clears the list
                     self._awaited.remove(revision)
 
     def start_callback(
@@ -178,7 +178,7 @@ class Follower:
     # Forks.
 
     def after_fork(self) -> None:
-        """Drop the parent's session. `resume_if_forked` starts the threads, which is not safe here."""
+        """Drop the parent's session. Starting threads is unsafe here, so `resume_if_forked` does that."""
         self._session, self._is_loaded, self._is_running, self._awaited = None, False, False, []
         for reader in self.readers:
             reader._add(None, 0)  # the fork may have come between updating the snapshot and the backlogs
@@ -222,7 +222,7 @@ class Follower:
             began = time.monotonic()
             error = await self._run_session()
             if self.error is None and time.monotonic() - began > STALL_S:
-                # Only after a long session, or a flapping member would be flooded with reloads
+                # Reset only after a long session. Otherwise, reloads would flood a flapping member.
                 backoff.reset()
             self._handle_failure(error)
             if self._is_needed():
@@ -234,7 +234,7 @@ class Follower:
         return not self.has_ended and not self._caller.is_closed
 
     def _handle_failure(self, error: EtcdError) -> None:
-        """Record why a session ended. A view that has been loaded once keeps retrying."""
+        """Record why a session ended. Once a view has loaded successfully, it always keeps retrying."""
         with self.lock:
             if not self._is_needed():
                 return
@@ -312,12 +312,12 @@ class Follower:
                 check_at = time.monotonic() + session.check_interval_s
 
     def _is_behind(self, limit: float = math.inf) -> bool:
-        """Return whether a caller waits for a revision, at most `limit`, that the view has not reached."""
+        """Return whether any caller is waiting for a revision after the view's, and no later than `limit`."""
         revision = self.snapshot.revision
         return any(revision < awaited <= limit for awaited in self._awaited.copy())
 
     async def _catch_up(self, session: Session) -> None:
-        """Advance to a later revision, even if no key of the view has changed."""
+        """Advance to a later revision, even if no key in the view has changed."""
         revision, pause_s = self.snapshot.revision, PROGRESS_PAUSE_S_MIN
         stalled_at = time.monotonic() + STALL_S
         while (left_s := stalled_at - time.monotonic()) > 0:

@@ -1,9 +1,9 @@
-"""One connection of a view to the cluster: an initial read of all keys, and a watch on one stream.
+"""One connection from a view to the cluster: an initial read of all keys, and a watch on one stream.
 
 A watch that resumed on another stream could continue in a different history, because the cluster may have
-been restored from a backup meanwhile, and revisions do not reveal that. A session therefore ends with its
-stream, and the next session reads all keys again. The watch is created before the read, so no compaction can
-remove events between the two.
+been restored from a backup in the meantime. Revision numbers do not reveal a restore. A session therefore
+ends with its stream, and the next session reads all keys again. The watch is created before the read, so no
+compaction can remove events between the two.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from etcdpy.client.transport.retry import Backoff
     from etcdpy.client.watch.stream import ReceivedBatch, WatchState
 
-# The first page shows how large the values are. Later pages aim at `PAGE_BYTES`.
+# The first page shows how large the values are. Later pages are sized to about `PAGE_BYTES`.
 FIRST_PAGE_KEYS: Final = 100
 PAGE_KEYS_MAX: Final = 20_000
 PAGE_BYTES: Final = 4 << 20
@@ -53,9 +53,9 @@ _ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 _CHECK_INTERVAL_S_MIN: Final = 0.05
 # End the session if events lag by more than this. Reloading is faster than following a growing backlog.
 LAG_S_MAX: Final = 2.0
-# Keys per comparison with the store. The member reads each of them, so a larger view is compared in slices.
+# Maximum keys per comparison with the store. The member reads every key, so larger views are sliced.
 COMPARISON_KEYS_MAX: Final = 2500
-# The pause between two comparisons is at least this multiple of their duration, up to a limit.
+# The pause after a comparison is at least this multiple of its duration, up to a limit.
 COMPARISON_PAUSE_FACTOR: Final = 50
 COMPARISON_PAUSE_S_MAX: Final = 60.0
 
@@ -87,7 +87,7 @@ class ViewStream(WatchStream):
 
 
 class Session:
-    """The requests of a view while one watch stream lasts. After that, the coroutines raise EtcdError.
+    """Sends a view's requests for the life of one watch stream. Afterwards, its methods raise EtcdError.
 
     Args:
         stream: a new stream, which the session closes when it ends.
@@ -105,7 +105,7 @@ class Session:
         self._newest = pb.ResponseHeader()
         """The cluster's id, and the highest term and revision that the member has reported."""
         self._due = (0, math.inf)
-        """A revision that the cluster has reported, and the deadline for the events up to it."""
+        """A revision that the cluster has reported, and the time by which its events must arrive."""
         self._is_before_due = False
         """Whether the newest received events precede the revision in `_due`."""
         self._changed_revision = 0
@@ -136,9 +136,9 @@ class Session:
         """Read all keys in pages, at the first page's revision. The watch delivers all later changes."""
         boost = 1
         while (pages := await self._read_pages(boost, on_page)) is None:
-            boost *= 8  # a compaction cannot interrupt a single page, so larger pages end this loop
-        # Probe the stream. If it still works, no restore has happened since it was opened, and so none
-        # between two pages.
+            boost *= 8  # larger pages end this loop, because a compaction cannot interrupt one page
+        # Probe the stream. If it still works, the cluster has not been restored since the stream was opened,
+        # so all pages come from the same history.
         probe = self.stream.add(pb.WatchCreateRequest(key=self._key))
         try:
             await self._wait_created(probe)
@@ -152,7 +152,7 @@ class Session:
         return pages
 
     async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
-        """Return all received batches. If there are none, wait up to `timeout` seconds or until `wake`."""
+        """Return all received batches. Wait up to `timeout` seconds for one, unless `wake` is called."""
         watch = self._watch
         await watch.changed.wait_for(lambda: watch.is_ready or self._is_woken, timeout)
         self._is_woken = False
@@ -185,8 +185,8 @@ class Session:
     async def check_member(self) -> int:
         """Return the cluster's revision, read through the member that serves the watch.
 
-        The read fails if that member is frozen, partitioned or far behind. It also detects a restore behind a
-        proxy, which keeps the stream open.
+        The read fails if that member is frozen, partitioned or far behind. It also detects a restore when a
+        proxy has kept the stream open.
         """
         request = pb.RangeRequest(key=self._key, count_only=True)
         endpoint = self.stream.endpoint.text
@@ -214,8 +214,8 @@ class Session:
         if self._sorted_keys is None:
             self._sorted_keys = sorted(list_keys())
         count, next_start = _slice(self._sorted_keys, self._slice_start)
-        # A missed put shows as a later revision. A missed deletion lowers `count`, which ignores the filter
-        # and the limit.
+        # A missed put shows up as a later revision. A missed deletion shows up as a lower `count`, because
+        # `count` ignores the filter and the limit.
         request = pb.RangeRequest(
             key=self._slice_start or self._key,
             range_end=next_start or self._range_end,
@@ -305,7 +305,7 @@ class Session:
             raise self._watch.error or Closed("the view is closed")
 
     def _check_cluster(self, header: pb.ResponseHeader) -> None:
-        """Raise an error if a response is from another cluster than the watch. A proxy's watch has id 0."""
+        """Raise an error if a response and the watch are from different clusters. Proxies report id 0."""
         if self._newest.cluster_id not in (0, header.cluster_id):
             raise Unavailable("the endpoints lead to different clusters", grpc.StatusCode.UNAVAILABLE)
 

@@ -2,7 +2,7 @@
 
 A snapshot is immutable, so reads need no lock and never see half a transaction. It has three layers: a large
 dictionary, a smaller one with older changes, and a tiny one with recent changes. The next snapshot copies
-only the tiny layer, and merges a layer into the one below when it has grown too large. With 100,000 keys, a
+only the tiny layer. A layer that has grown too large is merged into the layer below it. With 100,000 keys, a
 change therefore copies about 100 entries on average.
 """
 
@@ -40,7 +40,7 @@ class Entry:
     """The key as the view returns it: bytes or text."""
     revision: int
     stored: bytes
-    """The serialized `KeyValue`, which costs less time and memory than an object with its fields."""
+    """The serialized `KeyValue`, which takes less time and memory than a parsed object."""
     value: Any = None
     has_value: bool = False
     """Whether `value` is valid. If `error` is also set, `value` is the last good value."""
@@ -55,9 +55,9 @@ Transition = tuple[Entry | None, Entry | None, int]
 
 # The key type is `Any`, because with `bytes` type checkers would reject `"key" in snapshot`.
 class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
-    """An immutable mapping of a view's keys at one revision, in key order.
+    """An immutable mapping that holds a view's contents at one revision, in key order.
 
-    Look-ups accept bytes and text. Keys whose values cannot be decoded are in `errors`.
+    Keys can be looked up as `bytes` or `str`. Keys whose values cannot be decoded are listed in `errors`.
     """
 
     __slots__ = ("_base", "_errors", "_length", "_older", "_recent", "_revision", "_sorted")
@@ -80,7 +80,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
 
     @property
     def errors(self) -> dict[K, Exception]:
-        """The keys whose values cannot be decoded, each with the exception that `decode` has raised."""
+        """The keys whose values could not be decoded, mapped to the exception that `decode` raised."""
         if self._errors is None:
             self._errors = {one.name: one.error for one in self._entries().values() if one.error is not None}
         return dict(self._errors)

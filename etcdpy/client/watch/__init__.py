@@ -1,7 +1,7 @@
 """Watches: iterators over key changes. A watch resumes at another member if its member fails.
 
-This file has the public classes and `client.watch`. `stream` runs all watches over one stream, and decides
-where each one resumes.
+This file defines the public classes and `client.watch`. The `stream` module runs all watches over one stream,
+and decides where each one resumes.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ class BaseWatch:
 
     Attributes:
         keys: the watched key or range.
-        revision: the newest revision whose events were all returned, or that a progress notification has
-            reported. To continue with another watch, use `resume_revision`.
+        revision: the latest revision for which the watch has returned all events or a progress notification.
+            To start a new watch where this one stopped, use `resume_revision` instead.
     """
 
     def __init__(
@@ -65,9 +65,10 @@ class BaseWatch:
 
     @property
     def resume_revision(self) -> int:
-        """The `start_revision` with which a new watch continues this one without losing an event.
+        """The `start_revision` that lets a new watch continue from here without losing an event.
 
-        If only some events of a transaction were returned, the new watch returns all of them again.
+        If this watch has returned only some of a transaction's events, the new watch starts with the first
+        event of that transaction.
         """
         return self._resume_revision
 
@@ -154,7 +155,7 @@ class BaseWatch:
             raise TimeoutError(f"no event of {self.keys!r} in {timeout} s")
 
     def _pop_batch(self) -> Batch | None:
-        """Return the rest of a partly iterated batch, or else the next received batch."""
+        """Return the rest of a partly consumed batch, or else the next received batch."""
         with self._stream.lock:
             if self._pending_events:
                 events, self._pending_events = list(self._pending_events), deque()
@@ -183,14 +184,14 @@ class BaseWatch:
 
     def _advance(self, revision: int, *, is_in_order: bool = True) -> None:
         """Record that all events up to this revision were returned."""
-        # Report at least revision 1, which has no events: as a start revision, 0 would mean "from now on".
+        # Report at least revision 1, which has no events. As a start revision, 0 would mean "from now on".
         self.revision = max(self.revision, revision, 1)
         if is_in_order:
             self._resume_revision = max(self._resume_revision, revision + 1)
 
 
 class Watch(BaseWatch, SyncResource):
-    """An iterator over events. Closing it, from any thread, ends the iteration."""
+    """An iterator over events. Any thread can close it, which ends the iteration."""
 
     def __iter__(self) -> Self:
         return self
@@ -231,22 +232,22 @@ class WatchCalls(Calls):
         progress_notify: bool = True,
         fragment: bool = True,
     ) -> Watch | AsyncWatch:
-        """Watch a key or a range. Once this returns, no later change is missed.
+        """Watch a key or a range. The watch sees every change that is made after this call returns.
 
-        All watches of a client share one stream. If it breaks, they resume at the next endpoint after the
-        last delivered event, so no event is lost or duplicated.
+        All of a client's watches share one stream. If the stream breaks, they resume at the next endpoint
+        from where they stopped, so no event is lost or duplicated.
 
         Args:
             start_revision: the first revision to watch; 0 for changes from now on.
             prev_kv: add the previous key-value pair to each event.
             only: deliver only events of this type.
-            progress_notify: have the server report its revision about every 10 minutes. Without it, a
-                compaction can overtake an idle watch, which then cannot resume at another member.
+            progress_notify: have the server report its revision about every 10 minutes. Without these
+                reports, an idle watch can fall behind a compaction and then cannot resume at another member.
             fragment: let the server split large responses; they are joined before they are delivered.
 
         Raises:
             CompactedError: raised during iteration if the revision to start or resume from was compacted.
-            PermissionDenied: the user may not read the whole range.
+            PermissionDenied: the user lacks read permission for all or part of the range.
             EtcdError: the watch could not be created within the client's timeout.
         """
         return await self._watch(

@@ -86,7 +86,7 @@ class WatchState:
     watch_id: int = 0
     fragments: list[kv_pb2.Event] = field(default_factory=list)
     namespace: Namespace | None = None
-    """The namespace whose prefix was added to the keys in `request`, and is removed from events."""
+    """The namespace whose prefix was added to the keys in `request` and must be removed from events."""
 
     @property
     def was_created(self) -> bool:
@@ -111,7 +111,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         """The watches whose create request is held back until an earlier one is answered."""
         self._creating: deque[WatchState] = deque()
         self._keeps_ids: bool | None = None
-        """Whether the server of this stream uses our ids; None until it has created a watch."""
+        """Whether the server keeps the watch ids that we choose; None until it has created a watch."""
         self._last_id = 0
 
     # Methods for `BaseWatch`.
@@ -295,9 +295,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             return
         events, watch.fragments = watch.fragments, []
         if response.events and not events:
-            return  # all events were delivered before
-        # If a response has events, its header has the store's revision, and more events up to that revision
-        # may follow.
+            return  # all of these events were already delivered
+        # A response with events reports the store's revision, but more events up to it may still follow.
         revision = events[-1].kv.mod_revision if events else response.header.revision
         watch.next_revision = max(watch.next_revision, revision + 1)
         self._deliver(watch, ReceivedBatch(revision, events))

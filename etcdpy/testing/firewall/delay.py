@@ -13,7 +13,7 @@ STOP_SECONDS_MAX: Final = 10.0
 
 
 class PacketDelay:
-    """A process that delays the packets in one netfilter queue, which rules with the NFQUEUE target feed.
+    """A process that delays the packets in one netfilter queue. NFQUEUE rules send packets to that queue.
 
     Args:
         seconds: the delay.

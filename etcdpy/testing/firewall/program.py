@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 COMMAND_SECONDS_MAX: Final = 30.0
 WAIT_SECONDS: Final = 10
-# The lock file that iptables 1.4.20 and later use. For older versions, we lock it ourselves.
+# The lock file that iptables 1.4.20 and later use. For older versions, we take this lock ourselves.
 PROGRAM_LOCK: Final = "/run/xtables.lock"
-# A lock file that exists once per network namespace, so we need not create our own.
+# This file is unique to each network namespace, so we lock it instead of creating a lock file.
 NETWORK_LOCK: Final = "/proc/self/ns/net"
 
 
@@ -38,7 +38,7 @@ class AlreadyExists(FirewallError):
     """A chain with this name already exists."""
 
 
-# Errors are classified by message, because the exit codes are ambiguous and iptables is not localized.
+# Errors are classified by message, because exit codes are ambiguous. iptables never translates messages.
 _ERRORS: Final = (
     (FirewallUnavailable, "Permission denied|Operation not permitted", "needs root (CAP_NET_ADMIN): "),
     (FirewallUnavailable, "failed to execute|exec of", "cannot be started: "),
@@ -76,7 +76,7 @@ class Program:
 
     @property
     def has_random_fully(self) -> bool:
-        """Whether the targets SNAT and MASQUERADE have the option `--random-fully`."""
+        """Whether the SNAT and MASQUERADE targets support `--random-fully`."""
         return self.version >= (1, 6, 2)
 
     def run(self, *arguments: str) -> str:
@@ -89,7 +89,7 @@ class Program:
         return execute(*self.command, "--wait", *seconds, *arguments)
 
     def save(self, table: str) -> str:
-        """Return a table as text, with its counters."""
+        """Return a table as text, including its counters."""
         return execute(*self._companion("save"), "--counters", "--table", table)
 
     def restore(self, table: str, text: str) -> None:
@@ -136,7 +136,7 @@ def execute(*command: str, text: str = "") -> str:
 
 @contextlib.contextmanager
 def locked(path: str) -> Iterator[None]:
-    """Hold an exclusive lock on a file, excluding both other threads and other processes."""
+    """Hold an exclusive lock on a file, which blocks both other threads and other processes."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -46,7 +46,7 @@ class Rule:
     target_options: tuple[str, ...] = ()
 
     def arguments(self) -> list[str]:
-        """Return the rule as arguments of iptables. Raises ValueError if a field is not valid."""
+        """Return the rule as iptables arguments. Raises ValueError if a field is not valid."""
         words = []
         for option, network in (("--source", self.source), ("--destination", self.destination)):
             if network:

@@ -61,7 +61,7 @@ class Firewall:
         self._run("--new-chain", checked(chain))
 
     def clear_chain(self, chain: str) -> None:
-        """Delete all rules of a chain, creating the chain if it does not exist."""
+        """Delete all rules in a chain, creating the chain if it does not exist."""
         try:
             self.new_chain(chain)
         except AlreadyExists:
@@ -72,7 +72,7 @@ class Firewall:
         self._run("--rename-chain", checked(chain), checked(name))
 
     def flush(self, chain: str) -> None:
-        """Delete all rules of a chain."""
+        """Delete all rules in a chain."""
         self._run("--flush", checked(chain))
 
     def delete_chain(self, chain: str) -> None:
@@ -80,7 +80,7 @@ class Firewall:
         self._run("--delete-chain", checked(chain))
 
     def clear_and_delete_chain(self, chain: str) -> None:
-        """Delete a chain and its rules, if it exists. No rule in another chain may refer to it."""
+        """Delete a chain and its rules if the chain exists. Fails if another chain still jumps to it."""
         try:
             self.flush(chain)
             self.delete_chain(chain)
@@ -88,7 +88,7 @@ class Firewall:
             pass
 
     def policy(self, chain: str) -> str:
-        """Return the policy of a built-in chain: the target for packets that no rule decides."""
+        """Return a built-in chain's policy, which is the target for packets that reach the chain's end."""
         words = self._run("--list-rules", checked(chain)).split()
         if words[0] != "-P":
             raise FirewallError(f"{chain} is not a built-in chain")
@@ -106,7 +106,7 @@ class Firewall:
         return [parse_rule(line) for line in lines if line.startswith(("-A ", "["))]
 
     def exists(self, chain: str, rule: Rule) -> bool:
-        """Return whether a chain has this rule."""
+        """Return whether a chain contains this rule."""
         try:
             if not self.program.has_check:
                 return self._is_listed(chain, rule)
@@ -144,7 +144,7 @@ class Firewall:
         self._run("--delete", checked(chain), *rule.arguments())
 
     def delete_if_exists(self, chain: str, rule: Rule) -> None:
-        """Delete a rule, if the chain has it."""
+        """Delete a rule if the chain contains it."""
         try:
             self.delete(chain, rule)
         except DoesNotExist:
@@ -157,7 +157,7 @@ class Firewall:
     # Operations on the whole table.
 
     def flush_all(self) -> None:
-        """Delete all rules of all chains."""
+        """Delete all rules in all chains."""
         self._run("--flush")
 
     def delete_all_chains(self) -> None:
@@ -179,7 +179,7 @@ class Firewall:
         return self.program.run("--table", checked(self.table), *arguments)
 
     def _is_listed(self, chain: str, rule: Rule) -> bool:
-        """Return whether a chain has a rule, for versions without a reliable `--check`.
+        """Return whether a chain contains a rule, for versions without a reliable `--check`.
 
         The rule is added to a temporary chain to obtain its listed form, which is then compared with the
         chain's listing.

@@ -6,7 +6,7 @@ faults       injects crashes, partitions, resets, pauses and full disks
 machine      runs a production member on simulated parts: `clock`, `loop`, `disk`, `backend`
 network      links and partitions; `sockets` are its TCP connections, and `peers` connects the peer port
 checkers     the invariants of Raft and of the stores; `linearizability` checks the clients' history
-clients      read and write keys; others are in `watchers`, `leases` and `bulk`, and `reads` serves them
+clients      read and write keys; `watchers`, `leases` and `bulk` add more clients; `reads` reads ranges
 operators    change members and users, compact, defragment and compare hashes
 backups      archivers with an unreliable store, and the checks of their archive
 """

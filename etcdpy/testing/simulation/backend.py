@@ -39,7 +39,7 @@ _REPLICATED = frozenset(Bucket) - {
     Bucket.COUNTS,
     Bucket.IDENTITY,
 }
-# Buckets whose deletions count towards the digest, because entries cause them and compaction does not.
+# Buckets whose deletions count towards the digest, because they come from log entries, not compaction.
 _REMOVALS_COUNT = _REPLICATED - {Bucket.KEY}
 FLUSH_INTERVAL_S = 0.1
 _KEY = Bucket.KEY.value
@@ -65,7 +65,7 @@ class Database:
         return other
 
     def get(self, bucket: int, key: bytes) -> bytes | None:
-        """Return one value. `META` includes the Raft position, as in a view of the real database."""
+        """Return one value. `META` includes the Raft position, as it does in a real database view."""
         if bucket == Bucket.META and key in _POSITIONS:
             return int(getattr(self, _POSITIONS[key])).to_bytes(8, "big")
         return self.buckets[bucket].get(key)
@@ -235,7 +235,7 @@ class MemoryBackend:
         """Do nothing, because the simulation ends when a member fails."""
 
     def abandon(self) -> None:
-        """Fail what is pending, like the real backend. There is no file to close."""
+        """Fail all pending operations, as the real backend does. There is no file to close."""
         self.retire()
 
     def retire(self) -> None:

@@ -91,7 +91,7 @@ class SimBackups:
         self.limits = ArchiverLimits()
         self.releases: dict[int, str] = {}
         self.failing = self.arriving = self.hanging = 0.0
-        self._outages: tuple[float, ...] = ()  # choices for the fraction of members cut off from the store
+        self._outages: tuple[float, ...] = ()  # possible fractions of members cut off from the store
         self._has_room = True
         world.on_start = self._attach
 
@@ -115,7 +115,7 @@ class SimBackups:
         return all(not self.archivers[member_id].unarchived_age_s for member_id in self._world.machines)
 
     def check(self) -> None:
-        """Check all files, and compare the replay of each timeline in use with the cluster."""
+        """Check all files. Replay each timeline that is in use, and compare the result with the cluster."""
         events, catalog = self._world.events, Catalog(Archive(self.store))
         for timeline in catalog.timelines:
             self.check_files(timeline)

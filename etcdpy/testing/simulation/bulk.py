@@ -29,7 +29,7 @@ MANY_LEASES = 0.1
 
 
 class BulkClient(Operator):
-    """Writes many keys at once, and deletes them with a range delete, a Txn or the end of their lease.
+    """Writes many keys at once, then deletes them with a range delete, with a Txn, or by ending their lease.
 
     It also checks that no member exposes a partially applied change, and counts the reads made while a large
     entry is being applied.

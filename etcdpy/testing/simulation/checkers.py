@@ -1,6 +1,6 @@
 """Invariants of the Raft log and of the stores, checked during a simulation.
 
-The first five come from figure 3 of the Raft paper and its prerequisites. Each invariant is checked at the
+The first five invariants come from figure 3 of the Raft paper and its prerequisites. Each is checked at the
 earliest point where it could be violated, so that the report contains the event that caused the violation:
 
 - election safety and one vote per term: when a vote is sent, and when a member becomes leader;
@@ -8,7 +8,7 @@ earliest point where it could be violated, so that the report contains the event
 - leader completeness: when a member becomes leader;
 - state machine safety: when Raft returns an entry to be applied; by then a quorum must have it on disk;
 - synced data survives a crash: when a member restarts;
-- no request is in the log twice, even if harmless: when Raft returns the second copy to be applied;
+- no request is in the log twice, even a harmless one: when Raft returns the second copy to be applied;
 - a read index covers every entry committed before the request: when Raft returns the read index.
 
 Two more invariants concern the stores: each revision has the same records on all members, and members at the
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.simulation.backend import Database
 
 
-# A quorum may come from any of this many latest configurations, because a leader can have up to two committed
-# configuration changes that it has not applied yet.
+# How many recent configurations can supply a quorum. A leader can have up to two committed configuration
+# changes that it has not applied yet.
 CONFIGURATIONS = 3
 
 
@@ -130,7 +130,7 @@ class RaftChecker:
         if index > len(committed):
             raise Violation(f"{node.id:x} applies entry {index}, but nobody has applied {len(committed)}")
         holders = {id_ for id_, durable in self.durable.items() if durable.has(index, entry.term)}
-        # The leader may not have applied the newest changes of the configuration yet.
+        # The leader may not have applied the latest configuration changes yet.
         if not any(
             len(holders & voters) > len(voters) // 2 for _, voters in self._configurations[-CONFIGURATIONS:]
         ):
@@ -152,7 +152,7 @@ class RaftChecker:
             self._configurations.append((index, new))
 
     def check_history_id(self, member_id: int, history_id: int) -> None:
-        """Check that all members that have a history id agree on it."""
+        """Check that all members report the same history id, ignoring members that have none yet."""
         self._history_id = self._history_id or history_id
         if history_id not in (0, self._history_id):
             raise Violation(f"{member_id:x} has history id {history_id:x}, another {self._history_id:x}")
@@ -238,7 +238,7 @@ class StoreChecker:
     def __init__(self) -> None:
         self.records: dict[bytes, bytes] = {}
         self.records_of: dict[int, list[bytes]] = {}
-        """The KEY bucket keys of each revision's records, in order."""
+        """Maps each revision to the keys of its records in the KEY bucket, in order."""
         self._states: dict[int, tuple[int, int]] = {}
 
     def record(self, key: bytes, value: bytes) -> None:
@@ -252,7 +252,7 @@ class StoreChecker:
             raise Violation(f"revision {int.from_bytes(key[:8], 'big')} is {value!r}, elsewhere {known!r}")
 
     def revision_at(self, index: int) -> int | None:
-        """Return the store's revision after entry `index`, or None if no member was checked there."""
+        """Return the store's revision after entry `index`, or None if it was not recorded."""
         known = self._states.get(index)
         return None if known is None else known[0]
 

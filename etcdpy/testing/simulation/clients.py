@@ -208,7 +208,7 @@ class KeyClient:
 def _request(
     call: Call, rng: random.Random
 ) -> tuple[str, pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest]:
-    """Build the request for a call, randomly using a key or a range, and a flat or nested Txn."""
+    """Build the request for a call. Choose at random between key and range, and flat and nested Txn."""
     range_end = call.key + b"\0" if rng.random() < 0.3 else b""
     if call.kind is Kind.PUT:
         return "put", pb.PutRequest(key=call.key, value=call.value or b"", prev_kv=True)
@@ -248,7 +248,7 @@ def _answer(call: Call, result: Result) -> tuple[bytes | None, bool]:
 
 
 class GroupClient:
-    """Writes, deletes and reads several keys in one request each, and checks that this is atomic."""
+    """Writes, deletes and reads several keys in a single request, and checks that each request is atomic."""
 
     def __init__(self, world: World, pause_s: float) -> None:
         self._world, self._clock, self._rng = world, world.clock, world.rng

@@ -1,4 +1,4 @@
-"""The conditions of a run, which its seed chooses: network, disks, flags and the mix of faults.
+"""The conditions of a run, chosen by its seed: network, disks, flags and the mix of faults.
 
 Each run has its own mix, because always mixing every kind of fault would miss some bugs.
 """
@@ -12,9 +12,9 @@ from typing import Any
 from etcdpy.config.settings import Config
 from etcdpy.testing.simulation.machine import HEARTBEAT_MS, DiskSpeed, World
 
-# In every 7th seed, connection resets are the only injected fault.
+# With every 7th seed, connection resets are the only injected fault.
 RESET_SEEDS = 7
-# Every 5th seed uses a quota small enough to be reached, and faster automatic maintenance.
+# Every 5th seed uses faster automatic maintenance and a quota that is small enough to be reached.
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
 # Each kind of fault except resets, with the maximum weight that a run can give it.
@@ -32,7 +32,7 @@ INSTANT_DISK = DiskSpeed(1.0, 0.0, 0.0)
 
 
 class Conditions:
-    """Draws the conditions of one run, and applies those of the network and the members' limits to `world`.
+    """Chooses the conditions of one run. Applies the network settings and member limits to `world`.
 
     Attributes:
         fault_s: the mean time between two faults.

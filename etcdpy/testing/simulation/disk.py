@@ -34,7 +34,7 @@ class SimFile:
         return self.content
 
     def after_crash(self, rng: random.Random) -> SimFile:
-        """Return the file after a power failure: each sector, and the length, is old or new at random."""
+        """Return the file after a power failure. Its length and each sector are randomly old or new."""
         durable = self.durable
         if durable is None:
             return SimFile(bytearray(self.content))
@@ -174,7 +174,7 @@ class SimDisk:
         return bytes(self._file(path).content[offset : offset + size])
 
     def write(self, path: Path, content: bytes) -> None:
-        """Replace a file and its synced content. For tests; the member does not call this."""
+        """Replace a file's content and treat it as synced. Only tests call this method."""
         directory = self._directory(path.parent)
         directory.names[path.name] = directory.durable[path.name] = SimFile(bytearray(content))
 

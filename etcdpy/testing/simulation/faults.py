@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 
 # Fraction of crashes that leave the peers' connections half open.
 SILENT_CRASHES = 0.15
-# Before some resets, the victim's connections stall one by one within this time.
+# Some resets are preceded by congestion: the victim's connections stall one by one during this period.
 CONGESTION_S = 0.5
-# Extra reads issued during congestion, because the regular clients are soon all blocked.
+# Number of extra reads during congestion, which are needed because all regular clients soon block.
 CONGESTION_READS = 40
 
 
 class Faults:
-    """Injects faults until the world is healed. Each NAME in `Conditions.weights` has a `_fault_NAME`."""
+    """Injects faults until the world is healed. Each fault in `Conditions.weights` is a `_fault_*` method."""
 
     def __init__(self, world: World, conditions: Conditions, size: int) -> None:
         self._world, self._rng, self._clock = world, world.rng, world.clock
@@ -161,7 +161,7 @@ class Faults:
             process.run_pending()
 
     def _fault_full(self) -> None:
-        """Let the disk accept a little more and then report ENOSPC until the member is restarted."""
+        """Let a few more disk operations succeed, then report ENOSPC until the member is restarted."""
         machine, rng = self._victim(), self._rng
         if machine.process is not None:
             machine.disk.allow(rng.randrange(4), short_write_bytes=rng.choice((0, 40, 600)))

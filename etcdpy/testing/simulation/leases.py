@@ -1,7 +1,8 @@
-"""Simulated clients with leases, which check that no lease expires too early or too late.
+"""Simulated clients that hold leases and check that no lease expires too early or too late.
 
-A new leader resets each lease to its full TTL, plus one or two election timeouts and the duration of its own
-stalls. The clients check that a leader extends a lease by no more than that, and revokes it once it expires.
+A new leader resets each lease to its full TTL, plus one or two election timeouts and any time for which the
+leader was stalled. The clients check that a leader extends a lease by no more than that, and revokes the
+lease once it expires.
 """
 
 from __future__ import annotations
@@ -33,8 +34,8 @@ class LeaseClient:
     """Keeps one lease alive, with up to two keys attached, and requests a new lease when it expires.
 
     Args:
-        stays_at_leader: send renewals only to the leader that granted the lease, until it loses leadership.
-            This is the worst case for the next leader.
+        stays_at_leader: send renewals only to the leader that granted the lease, and stop when that member
+            loses leadership. This is the worst case for the next leader.
     """
 
     def __init__(self, world: World, *, stays_at_leader: bool) -> None:
@@ -52,7 +53,7 @@ class LeaseClient:
         self._stays_at_leader = stays_at_leader
         self._renews_at: Process | None = None
         self._revoked_before: dict[int, int] = {}
-        """For each member id, its count of revoked leases when this lease was last seen unexpired."""
+        """How many leases each member had revoked when this lease was last seen unexpired."""
 
     def act(self, _: object = None) -> None:
         """Renew the lease, or get a new one."""
@@ -122,7 +123,7 @@ class LeaseClient:
         process.run_pending()
 
     def _check(self) -> None:
-        """Check on each member that has applied the grant that the lease does not expire early or late."""
+        """Check that the lease expires neither early nor late on any member that has applied the grant."""
         for machine in self._world.machines.values():
             process = machine.process
             if process is None or process.member.applied_index < self._granted_index:
@@ -158,8 +159,8 @@ class LeaseClient:
                 del self._renewals[sent_at]
                 self._touched_at = max(self._touched_at, until)
         if self._touched_at and not self._renewals:
-            # A renewal can take effect late: the leader processes it only after a disk stall, and a paused
-            # member forwards it on resuming, even if another member has already responded to the client.
+            # A renewal can take effect late. The leader may be waiting for a stalled disk. A paused member
+            # forwards the renewal when it resumes, even if another member has already responded.
             paused_until = max(machine.cpu.paused_until for machine in self._world.machines.values())
             waited_until = max(paused_until, process.stalled_until)
             forwarded_at = process.peer_api.renewed_at.get(self._lease_id, 0.0)

@@ -52,7 +52,7 @@ class Call:
         return self.end != inf
 
     def result(self, state: bytes | None) -> tuple[bool, bytes | None]:
-        """Return whether the response is consistent with the key's value `state`, and the new value."""
+        """Apply the call to the value `state`. Return whether the response matches, and the new value."""
         fits = not self.is_known or self.seen == state
         match self.kind:
             case Kind.READ:
@@ -66,7 +66,7 @@ class Call:
 
 
 def check_history(calls: Iterable[Call]) -> tuple[bytes | None, int]:
-    """Return the first key whose calls are not linearizable, or None, and the number of undecided keys."""
+    """Return the first non-linearizable key (or None) and the number of keys that remain undecided."""
     by_key: dict[bytes, list[Call]] = {}
     for call in calls:
         by_key.setdefault(call.key, []).append(call)
@@ -81,10 +81,10 @@ def check_history(calls: Iterable[Call]) -> tuple[bytes | None, int]:
 
 
 def is_linearizable(calls: list[Call], steps_max: int = STEPS_MAX) -> bool | None:
-    """Return whether the calls on one key are linearizable; None if that takes too many steps."""
+    """Return whether the calls on one key are linearizable, or None if the search takes too many steps."""
     calls, ends = _bounded(calls)
     required = sum(end != inf for end in ends)
-    # Deletes with an unknown result are interchangeable, so only one order of them has to be tried.
+    # Deletes with an unknown result are interchangeable, so it is enough to try them in one order.
     optional = [number for number, end in enumerate(ends) if end == inf]
     order = _Order([call.start for call in calls], ends)
     state: bytes | None = None
@@ -145,7 +145,7 @@ def _bounded(calls: list[Call]) -> tuple[list[Call], list[float]]:
 
 
 class _Order:
-    """The start and end events of calls in time order, as a linked list with undoable removal."""
+    """The start and end events of calls, as a linked list in time order. Removals can be undone."""
 
     def __init__(self, starts: list[int], ends: list[float]) -> None:
         events = [(float(start), 1, call) for call, start in enumerate(starts)]

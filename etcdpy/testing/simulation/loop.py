@@ -37,7 +37,7 @@ class Cpu:
         self.gap_s = 0.0
 
     def wait_s(self, now: float) -> float:
-        """Return how long an event has to wait, 0 if it runs now."""
+        """Return how long an event has to wait, or 0 if it can run now."""
         if self.paused_until + 2 * WAKING_S < now < self.starved_until:
             self.paused_until = now + self.gap_s
         return max(self.paused_until - now, 0.0)
@@ -94,7 +94,7 @@ class SimLoop:
     ) -> bool:
         """If the process is paused, schedule `handler(argument)` for when it resumes, and return True.
 
-        On resuming, timers run first, followed by all other input in random order.
+        When the process resumes, its timers run first, followed by all other input in random order.
         """
         wait_s = self._cpu.wait_s(self._clock.now)
         if wait_s:
@@ -167,7 +167,7 @@ class SimLoop:
         return handle
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *arguments: Any) -> _Handle:
-        """Schedule a callback after a delay. If the process is paused at that time, it runs on resuming."""
+        """Schedule a callback after a delay. A paused process runs the callback when it resumes."""
         handle = _Handle(self._clock, callback, arguments)
         handle.event = self._clock.later(max(delay_s, 0.0), self._run_timer, handle)
         return handle
@@ -177,7 +177,7 @@ class SimLoop:
         return self.call_later(when - self._clock.now, callback, *arguments)
 
     def create_future(self) -> asyncio.Future[Any]:
-        """Return a future of this loop."""
+        """Return a future that is bound to this loop."""
         return asyncio.Future(loop=self._as_asyncio)
 
     def create_task(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:

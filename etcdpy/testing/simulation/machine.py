@@ -67,8 +67,8 @@ EPOCH_S = 1_700_000_000
 TOKEN_TTL_S = 300.0
 # A log write that takes longer than this counts as a stall that delays clients.
 STALL_S = 0.2
-# One turn may touch at most this multiple of a step's row limit. The margin is needed because a step scans
-# rows before it writes them, and a small entry is never interrupted.
+# One turn may touch at most this many steps' worth of rows. The margin is needed because a step scans rows
+# before it writes them, and a small entry is never interrupted.
 TURN_STEPS_MAX = 8
 # Maximum time between two steps of a long-running task, in runs with small steps.
 STEP_S_MAX = 0.01
@@ -102,7 +102,7 @@ class World:
 
     Attributes:
         machines: the machines by member id, excluding removed members.
-        rows_max: maximum rows per scheduler step. Below `ROWS_MAX`, each step is randomly delayed.
+        rows_max: maximum rows per scheduler step. If less than `ROWS_MAX`, steps are randomly delayed.
         delayed_share: the fraction of events after which a process delays its pending callbacks.
         on_start: called with each new process before it runs.
         is_healed: the run is ending. No more faults occur, and clients and operators make no more changes.
@@ -154,7 +154,7 @@ class CheckedMember(Member):
             if lessor.visited > rows_max:
                 raise Violation(f"one turn has visited {lessor.visited} items of leases, over {rows_max}")
         except Exception as error:
-            self.process.loop.fail(error)  # otherwise the peer port would hide it by closing the connection
+            self.process.loop.fail(error)  # or the peer port would just close the connection
             raise
 
 
@@ -220,7 +220,7 @@ class Machine:
         self.disk.make_directory(layout(config).snap_dir)
         self.database = Database()
         self.received: dict[int, Database] = {}
-        """Databases received with snapshots, by index; stored before the member handles the message."""
+        """Databases received with snapshots, by index. Each is stored before its message is handled."""
         self.process: Process | None = None
         self.give_up: Callable[[], None] = lambda: None
         """Called when the member has stopped because of an error."""
@@ -241,7 +241,7 @@ class Machine:
         return process
 
     def boot(self) -> None:
-        """Start a process and, after a random delay, its ticks. Do nothing if a process is running."""
+        """Start a process unless one is running. Its ticks begin after a random delay."""
         if self.process is not None:
             return
         process, world = self.start(), self.world
@@ -293,7 +293,7 @@ class SimDatabases:
         return cast("Backend", backend)
 
     def install(self, index: int) -> None:
-        """Install a received database, clearing its identity so that the member can write its own."""
+        """Install a received database. Clear its identity, so that the member can write its own identity."""
         if index not in self._machine.received:
             raise FileNotFoundError(index)
         self._machine.database = database = self._machine.received[index].copy()
@@ -390,7 +390,7 @@ class Process:
 
     @property
     def alive(self) -> bool:
-        """Whether the process has not crashed."""
+        """Whether the process is still running."""
         return self.loop.is_alive
 
     def propose(self, kind: str, request: Message, done: Callable[[Result], None] = lambda _: None) -> None:
@@ -482,7 +482,7 @@ class Process:
             self.loop.call_soon(callback)
 
     def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        """Run a job of a worker thread immediately, and report its result a little later."""
+        """Run a worker-thread job immediately, and report its result after a short delay."""
         result = job()
         self._loop.call_later(0.01 * self.world.rng.random(), lambda: done(result, None))
 

@@ -33,11 +33,11 @@ class Cut(Enum):
     """The kind of fault on the link from a sender to a receiver."""
 
     DROP = 1
-    """The sender's packets are dropped. The data arrives after the cut if the connection survives."""
+    """The sender's packets are dropped. If the connection survives, the data arrives when the cut ends."""
     REFUSE = 2
-    """Connections dialled by the sender are reset and new ones are refused, as by a firewall."""
+    """Connections that the sender opened are reset and new ones are refused, as a firewall would do."""
     NO_ROUTE = 3
-    """Like `REFUSE`, but dialling fails with EHOSTUNREACH, which does not show whether the peer is up."""
+    """Like `REFUSE`, but connecting fails with EHOSTUNREACH, which does not reveal if the peer is up."""
 
 
 class Host:
@@ -160,7 +160,7 @@ class SimNetwork:
         return delay_s + RETRANSMIT_S if fate < self.slow + self.loss else delay_s
 
     def late_s(self) -> float:
-        """Return the additional delay of the last bytes before a reset."""
+        """Return the extra delay for the last bytes that were sent before a reset."""
         if self.rng.random() >= self.late:
             return 0.0
         self.events["bytes after a reset"] += 1

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     # A sequence of requests, each as its kind and its message.
     Script = Iterator[tuple[str, Message]]
 
-# Errors that mean that an earlier attempt at the same change succeeded.
+# These errors mean that an earlier attempt at the same change succeeded.
 _DONE_BEFORE = (UserAlreadyExist, RoleAlreadyExist, RoleNotGranted)
 # An unanswered auth change is retried after this time.
 PATIENCE_S = 2.0
@@ -83,7 +83,7 @@ class MembershipOperator(Operator):
     ) -> None:
         super().__init__(world, pause_s)
         self._add_machine = add_machine
-        self._size = len(world.machines)  # between replacements
+        self._size = len(world.machines)  # the cluster size when no replacement is in progress
         self._known = set(world.machines)
         self._added = 0
         self._makes_changes = makes_changes
@@ -179,7 +179,7 @@ class AuthOperator(Operator):
         self._request = next(self._script)
         self._calls = 0
         self._answered = 0
-        """The number of the last answered change. If it equals `_calls`, no change is in flight."""
+        """The sequence number of the last answered change. Equals `_calls` if no change is in flight."""
         self._called_at = 0.0
         self._token = ""
         self._is_on = self._may_write = False

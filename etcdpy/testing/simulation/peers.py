@@ -1,6 +1,6 @@
 """Connects a simulated member to the production peer port, and passes its messages to the checkers.
 
-Only the database in a snapshot uses a simulation-specific format, because the simulated backend has no file.
+All formats are as in production, except for a snapshot's database, because the simulated backend has no file.
 """
 
 from __future__ import annotations

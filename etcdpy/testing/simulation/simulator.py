@@ -225,7 +225,7 @@ class Simulator:
         return sum(process.member.state.store.compactor.finished_revision for process in processes)
 
     def _end_removed_members(self) -> None:
-        """Stop removed members that cannot learn of their removal, because all their known peers are gone."""
+        """Stop removed members that cannot learn of their removal because every peer they know is gone."""
         running = [machine.process for machine in self.machines.values() if machine.process is not None]
         for removed in running:
             informed = {one.machine.id for one in running if one.peer_api.is_removed(removed.machine.id)}

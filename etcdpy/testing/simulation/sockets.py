@@ -93,7 +93,7 @@ class SimSocket(asyncio.Transport):
             self.peer._expect(data)
 
     def reset(self, *, is_half_open: bool = False) -> None:
-        """Reset the connection after the bytes in flight. If `is_half_open`, only one end is notified."""
+        """Reset the connection once in-flight bytes arrive. If `is_half_open`, only one end is notified."""
         ends = [self, self.peer]
         self.is_severed = self.peer.is_severed = True
         if is_half_open:
@@ -105,7 +105,7 @@ class SimSocket(asyncio.Transport):
             end._expect(StreamEnd.RESET)
 
     def _probe_later(self) -> None:
-        """Schedule the keepalive probe that reveals the loss of the other end, if keepalive is enabled."""
+        """If keepalive is enabled, schedule the probe that will detect that the other end is gone."""
         if self._has_keepalive:
             self._network.clock.later(KEEPALIVE["TCP_KEEPIDLE"], lambda _: self._expect(StreamEnd.RESET))
 
@@ -143,11 +143,11 @@ class SimSocket(asyncio.Transport):
         self.wake()
 
     def stall(self, until: float) -> None:
-        """Delay all data sent to this end from now on until the given time, like a congested proxy."""
+        """Hold back any further data for this end until the given time, as a congested proxy would."""
         self._stalled_until = until
 
     def wake(self, delay_s: float = 0.0) -> None:
-        """Schedule the next arrival, unless it is scheduled already."""
+        """Schedule the next arrival, unless it is already scheduled."""
         if self._incoming and not self._is_scheduled:
             self._is_scheduled = True
             clock = self._network.clock
@@ -170,7 +170,7 @@ class SimSocket(asyncio.Transport):
             self._loop.run_event(self._receive, content)
 
     def _refuse(self) -> None:
-        """Respond with a reset to data that arrives at a closed socket, if the machine has power."""
+        """Answer data that arrives at a closed socket with a reset, if the machine has power."""
         has_bytes = any(isinstance(content, bytes) for _, content, _ in self._incoming)
         self._incoming.clear()
         self._is_scheduled = False
@@ -225,7 +225,7 @@ class SimSocket(asyncio.Transport):
         return self._is_closed
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return this object as the "socket", and `default` for other names: there is no address or TLS."""
+        """Return this object for "socket". Return `default` otherwise, as there is no address or TLS."""
         return self if name == "socket" else default
 
     def setsockopt(self, level: int, option: int, value: int) -> None:

@@ -41,7 +41,7 @@ class WatchClient:
         """Records of the next revision whose events have not arrived yet."""
 
     def check_member(self, _: object = None) -> None:
-        """Recreate the watch on a random member if the current member has crashed, or occasionally anyway."""
+        """Move the watch to a random member if its member has crashed, and sometimes even if it has not."""
         process, watcher = self._process, self._watcher
         if process is None or watcher is None or not process.alive:
             self._begin()
