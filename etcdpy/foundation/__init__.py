@@ -1,4 +1,4 @@
-"""What the standard library lacks and several parts need. Nothing here depends on the other parts.
+"""Shared utilities that the standard library lacks. Nothing here depends on the rest of etcdpy.
 
     fsync           durable files and directories; the only module that calls fsync
     memory          the memory limit of the process, including cgroups
@@ -10,9 +10,9 @@
     systems         which features run on this operating system
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources
-    deprecated      the Python names of earlier releases
-    moved_modules   the module paths of earlier releases
+    deprecated      Python names from earlier releases
+    moved_modules   module paths from earlier releases
 
-A module with a single user belongs next to that user, not here. This file must import nothing, because it is
-loaded before `compilation` makes its choice.
+A module that only one package uses belongs in that package, not here. This file must import nothing, because
+it is loaded before `compilation` chooses between compiled modules and sources.
 """

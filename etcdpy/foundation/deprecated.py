@@ -26,7 +26,7 @@ MOVED: Final[Mapping[str, str]] = {
 }
 
 # For each module, maps an old `name`, `Class.attribute` or `Class.method(old arguments)` to its new name in
-# the same module or class. Where more than the name changed, the value is a pair: the advice for users and
+# the same module or class. If the change is more than a rename, the value is a pair: the advice for users and
 # the name of an adapter in the `_ADAPTERS` module.
 ALIASES: Final[Mapping[str, Mapping[str, str | tuple[str, str]]]] = {
     "etcdpy.client.errors": {"error_of": "error_from_status", "error_of_rpc": "error_from_rpc"},

@@ -65,10 +65,10 @@ def sync_name(path: Path) -> None:
 
 
 class BackgroundSync:
-    """Context manager that writes a growing file to disk in chunks. The caller must still fsync it.
+    """Context manager that writes a growing file to disk in chunks. The caller must still fsync the file.
 
-    Disk I/O then overlaps with the writer. Also, a WAL sync on the same disk waits for one chunk at most,
-    instead of waiting for one large sync of the whole file.
+    Disk I/O then runs while the file is still being written. A WAL sync on the same disk also waits for at
+    most one chunk, instead of for the whole file.
     """
 
     def __init__(self, path: Path) -> None:

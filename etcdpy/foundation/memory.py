@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 _V1, _V2 = "cgroup", "cgroup2"
 _USUAL_MOUNT = "/sys/fs/cgroup"
-# `memory.high` counts as a limit because the kernel throttles a process severely above it.
+# `memory.high` counts as a limit because the kernel severely throttles a process that exceeds it.
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 # A field of `memory.stat` in cgroup v1. It includes the limits of parent cgroups that a container cannot see.
 _INHERITED_LIMIT = "hierarchical_memory_limit "

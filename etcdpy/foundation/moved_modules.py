@@ -21,7 +21,7 @@ def _into(package: str, names: str, old_package: str = "etcdpy") -> dict[str, st
     return {f"{old_package}.{name}": f"{old_package}.{package}.{name}" for name in names.split()}
 
 
-# Old path to new path. A package's row also covers its modules, unless they have rows of their own.
+# Maps old paths to new paths. A package's entry also covers its modules, unless they have their own entries.
 MOVED: Final = {
     **_into("commands", "cli commandline config_check container ctl proxy utl"),
     **_into("operations", "backup console doctor join tracing"),
@@ -76,7 +76,7 @@ class OldPaths:
 
     @classmethod
     def install(cls) -> None:
-        """Become the first finder. Any other would load the modules of a moved package a second time."""
+        """Make this the first finder. Other finders would load a moved package's modules a second time."""
         if sys.meta_path[:1] != [cls]:
             sys.meta_path = [cls, *(finder for finder in sys.meta_path if finder is not cls)]
 

@@ -24,7 +24,7 @@ _FLAG: Final = re.compile(r"-+([^=\s]*)([=\s]?)")
 
 
 def looks_secret(name: str) -> bool:
-    """Return whether an unknown flag or variable, for example a misspelt one, may have a secret value."""
+    """Return whether an unknown (for example, misspelt) flag or variable may have a secret value."""
     return any(word in name.upper() for word in SECRET_WORDS)
 
 

@@ -32,7 +32,7 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
 
 
 def read_password_file(path: str) -> str:
-    """Return the password in a file, without trailing newlines. Raises ValueError with the file name."""
+    """Return the password in a file, without trailing newlines. Raises a ValueError that names the file."""
     try:
         with open(path, "rb") as file:
             text = decode_text(file.read())

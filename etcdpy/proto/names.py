@@ -1,7 +1,7 @@
-"""Conversion of names of users, roles and members, which may contain invalid UTF-8.
+"""Encodes and decodes user, role and member names, which may contain invalid UTF-8.
 
-Members of etcd 3.5 and 3.6 accept any bytes as a name. In memory a name is a `str` decoded with the error
-handler `surrogateescape`, so that encoding it returns the original bytes.
+etcd 3.5 and 3.6 accept any bytes as a name. In memory, a name is a `str` decoded with the `surrogateescape`
+error handler, so that encoding it returns the original bytes.
 """
 
 

@@ -1,7 +1,7 @@
-"""The descriptor pool of our messages.
+"""The descriptor pool for our messages.
 
-It is separate from the default pool of the process, because other Python clients of etcd register messages
-with the same names there; see `protos/generate.py`.
+It is separate from the process's default pool, because other Python etcd clients register messages with the
+same names there; see `protos/generate.py`.
 """
 
 from google.protobuf.descriptor_pool import DescriptorPool

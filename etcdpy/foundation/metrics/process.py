@@ -91,7 +91,7 @@ def _limit(which: int) -> int:
     return _UNLIMITED if soft == resource.RLIM_INFINITY else soft
 
 
-@functools.cache  # in some containers a FUSE daemon serves this file
+@functools.cache  # cached because a FUSE daemon serves /proc/stat in some containers
 def _booted_at() -> int:
     for line in Path("/proc/stat").read_text().splitlines():
         if line.startswith("btime "):

@@ -13,18 +13,18 @@ Invariants:
   log before it appends, and otherwise creates a new timeline.
 - A base exists only once its manifest does, and the manifest is created after the snapshot was read back.
 - Pruning keeps one base from before the retention period, and verifies it before deleting older files.
-- Checksums, sizes and digests can be verified without the private key. Members do so for the files that the
+- Checksums, sizes and digests can be verified without the private key. Members verify the files that the
   newest state needs, and make a new base if one is damaged.
-- A restore gives the requested moment or fails. It never falls back to an earlier moment.
+- A restore either reaches the requested moment or fails. It never falls back to an earlier moment.
 - A failing store never blocks or stops a member. Store calls block, so a member runs them in threads.
 
     format, names    the data model and the file names; read `format` first. `documents` encodes it as JSON
     archive          reads and writes single files, with `packing` (zstd) and `encryption` (age)
     store            the interface of `directory_store`, `object_store` (S3, GCS, Azure) and `memory_store`
     location         parses the archive's URL
-    catalog          lists what is restorable, and chooses the files for one of the `moments`
+    catalog          lists what is restorable, and chooses the files for a moment (see `moments`)
     replay           restores a moment: `bases` opens a base in a `workspace`, `applying` applies the log
-    verification     checks a whole timeline, with `comparison` of states
+    verification     checks a whole timeline; `comparison` compares two states
     newest_accounts  the users and roles that a restore reverts
     retention        prunes old files
     archiver/        the member's side: uploads segments and bases

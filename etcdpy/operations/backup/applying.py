@@ -1,7 +1,7 @@
-"""Applies archived entries to a state without a member: no raft, no timers and no clock.
+"""Applies archived entries to a state outside a running member, with no raft, timers or clock.
 
-A lease therefore expires only where the log revokes it, however long the replay takes. The apply code is the
-member's own, so a request that the members rejected is rejected again.
+A lease therefore expires only when a log entry revokes it, however long the replay takes. The replay uses the
+same apply code as a member, so a request that the members rejected is rejected again.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ INDEX_OPERATIONS_MAX: Final = 72_000
 # Remove compacted records when the store has grown by this factor since the last removal, to bound the file
 # size.
 POSTPONED_GROWTH_MAX: Final = 1.4
-# Deleted keys stay in the index until compacted records are removed, and each range has to skip them. The
-# removal therefore also starts once ranges have visited this many rows in total. Entries that visit fewer
-# than LONG_RANGE_ROWS do not count.
+# Deleted keys stay in the index until compacted records are removed, and every range scan has to skip them.
+# The removal therefore also starts once scans have visited this many rows in total. Entries that visit fewer
+# than LONG_RANGE_ROWS rows do not count.
 POSTPONED_ROWS_MAX: Final = 50_000
 LONG_RANGE_ROWS: Final = 16
 # Records read per step of the search for tombstones. A record may exceed a megabyte.
@@ -69,8 +69,7 @@ class _OfflinePlatform:
 def offline_state(backend: Backend, lease_ttl_min_s: int) -> State:
     """Build the state for a `Replayer`, on a backend that has no committer thread."""
     # The archive does not record the members' limits, and a quota does not change the effect of an entry. The
-    # minimum lease TTL is derived from the heartbeat interval and the election timeout, so both are set to
-    # it.
+    # heartbeat interval and election timeout are set to the minimum lease TTL, which is derived from them.
     interval_ms = 1000 * max(lease_ttl_min_s, 1)
     config = Config(
         quota_backend_bytes=-1,
@@ -176,7 +175,7 @@ class Replayer:
             backend.switch_view()
 
     def _keep_limits(self) -> None:
-        """Flush a full batch, and remove the compacted records once one of their limits is reached."""
+        """Flush the batch if it is full, and remove compacted records if a `POSTPONED_*` limit is reached."""
         backend = self.state.backend
         if backend.open_operations > self._index_operations + BATCH_OPERATIONS_MAX:
             backend.flush_in_parts(kept=Bucket.INDEX)

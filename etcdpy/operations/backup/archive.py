@@ -107,16 +107,16 @@ class Archive:
         accounts_index: int | None = None,
         retention_s: int = 0,
     ) -> SegmentHeader:
-        """Archive consecutive entries. Return the header that the store now has under their first index.
+        """Archive consecutive entries, and return the header of the stored segment.
 
         If another member created the segment first, this returns that member's header, which may end at a
         different index.
 
         Args:
-            marks: the last mark must be that of the last entry. Times are raised so that they never decrease.
+            marks: must end with the last entry's mark. Timestamps are raised so that they never decrease.
             previous: the segment that precedes the entries; None at the start of the log and after a gap.
             anchor: used if no entry has data; by default the anchor of `previous`.
-            uncertain_times: merged with the periods of `previous` and with those caused by raised marks.
+            uncertain_times: merged with the periods in `previous` and any periods with raised timestamps.
         """
         first, last = entries[0], entries[-1]
         assert last.index - first.index + 1 == len(entries), (first.index, last.index, len(entries))
@@ -158,7 +158,7 @@ class Archive:
         if self.store.create(header.name, encode_document(header) + body):
             return header
         existing = self.find_header(timeline_id, first.index)
-        if existing is None:  # S3 also reports a conflict with a write that then fails
+        if existing is None:  # on S3, the conflicting write may itself have failed
             raise StoreError(f"cannot write {header.name} to {self.store.url}: another member is writing it")
         return existing
 
@@ -245,12 +245,12 @@ class Archive:
                 pass
 
     def check_base_sizes(self, manifest: BaseManifest) -> None:
-        """Check that the files of a base exist and have their sizes, with one request for each."""
+        """Check that the files of a base exist and have the expected sizes. Makes one request per file."""
         for file in manifest.files:
             self._check_end(manifest.name_of(file), file.size)
 
     def read_base(self, manifest: BaseManifest, write: Callable[[bytes], object]) -> None:
-        """Pass the snapshot to `write` in pieces. They may be used only after this has returned."""
+        """Pass the snapshot to `write` in pieces. Do not use the data until this method has returned."""
         self._read_file(manifest, manifest.snapshot, write)
 
     def read_v2(self, manifest: BaseManifest) -> bytes:
@@ -288,7 +288,7 @@ class Archive:
         return _decode_header(name, data[:body_start]), body_start, data
 
     def _check_end(self, name: str, size: int) -> None:
-        """Raise DamagedError unless a file has this size. Uses a read, because listings may lag."""
+        """Raise DamagedError unless a file has this size. Reads the file, because listings may be stale."""
         length = len(self.store.read(name, min(max(size - 1, 0), OFFSET_MAX), 2))
         if length != min(size, 1):
             raise DamagedError(name, TOO_LONG if length else f"is truncated: it has fewer than {size} bytes")
@@ -322,12 +322,12 @@ class FileReading:
         return piece
 
     def check(self) -> None:
-        """Raise DamagedError unless the complete file has its size and digest."""
+        """Raise DamagedError unless the complete file has the expected size and digest."""
         _check_stored(self._name, self._size, self._digest.hexdigest(), self._file)
 
 
 class BaseWriter:
-    """Uploads one base. Not thread-safe. The last call must be `close`, also after an error."""
+    """Uploads one base. Not thread-safe. Always call `close` last, even after an error."""
 
     def __init__(self, archive: Archive, timeline: Timeline, state: BaseState, upload_id: str) -> None:
         self._archive = archive
@@ -343,9 +343,9 @@ class BaseWriter:
         self._files[0].write(data)
 
     def finish(self, v2_data: bytes = b"") -> BaseManifest:
-        """Read the upload back, create its manifest, and return the manifest as it is read back.
+        """Verify the upload by reading it back, create the manifest, and return the stored manifest.
 
-        If another member has stored a base of this index first, that is its manifest.
+        If another member stored a base at this index first, this returns that member's manifest.
         """
         archive, state = self._archive, self._state
         snapshot, v2 = self._files[0].finish(), None
@@ -417,7 +417,7 @@ def merge_periods(periods: Iterable[Period]) -> tuple[Period, ...]:
 
 
 def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
-    """Yield the marks with non-decreasing times. Clocks may differ or go back, but bisection needs order."""
+    """Yield the marks with non-decreasing times, which binary search needs even if clocks go backwards."""
     for mark in marks:
         time_ns = max(time_ns, mark.time_ns)
         yield Mark(mark.index, mark.revision, time_ns, bool(mark.is_approximate))

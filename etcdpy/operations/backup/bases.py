@@ -85,7 +85,7 @@ def opened_base(
 def unpacked_base(
     archive: Archive, base: BaseManifest, directory: Path, progress: ShowProgress
 ) -> Iterator[IncomingFile]:
-    """Yield the snapshot of a base in a temporary file. Raises DamagedError, also for later reads of it."""
+    """Yield a base's snapshot in a temporary file. Raises DamagedError, including if a later read fails."""
     name, size = base.name_of(base.snapshot), base.snapshot.content_bytes
     if (volume := volume_of(directory)) is not None and size > volume.available_bytes:
         raise OSError(errno.ENOSPC, f"no space left for the {human_bytes(size)} that {base.name} declares")

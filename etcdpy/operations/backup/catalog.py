@@ -1,7 +1,7 @@
 """Determines what an archive can restore, and chooses the files for a given moment.
 
-A week has 120,000 segments, so headers are found by bisection. A missing segment between two bases is
-therefore noticed only when the log is read in full: by a restore, or by `TimelineCatalog.check_headers`.
+A week of backups contains 120,000 segments, so headers are found by binary search. A missing segment between
+two bases is therefore noticed only when a restore or `TimelineCatalog.check_headers` reads the whole log.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ CACHED_HEADERS_MAX: Final = 64
 # `spans` reads all headers if a log has at most this many segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000
 CHECKED_LOCAL_MAX: Final = 10_000
-# Number of derived ids with which a timeline is compared to recognise one of release 0.1.
+# To recognise a timeline written by release 0.1, its id is compared with this many derived ids.
 DERIVED_IDS_MAX: Final = 1000
 
 
@@ -68,8 +68,8 @@ class Choice:
     """The files for a moment: a base, and the entries after it up to `last_index`.
 
     Attributes:
-        mark: the moment, if a time or the newest state was requested; its index is `last_index`. None for a
-            revision, because only the replay finds its index, and the last segment may extend past it.
+        mark: the mark at `last_index`. None if a revision was requested, because the revision's index is
+            only found during the replay, and the last segment may extend past it.
         is_after_end: the time is after the last mark. The cluster was idle, or later writes are not archived.
         has_late_writes: the next writes have approximate marks, so they may predate the requested time.
         is_clock_wrong: a member's clock was wrong around the requested time.
@@ -109,7 +109,7 @@ class Catalog:
         self.timelines = sorted(found, key=lambda one: one.timeline.created_ns)
 
     def choose_timeline(self, timeline_id: str | None = None) -> TimelineCatalog:
-        """Return the timeline with this id, or else the only one with data. Raises NotRestorableError."""
+        """Return the timeline with this id; by default, the only non-empty one. Raises NotRestorableError."""
         url = self.archive.store.url
         if not self.timelines:
             raise NotRestorableError(f"there is no archive at {url}{self._advice_on_url()}")
@@ -193,24 +193,24 @@ class TimelineCatalog:
         return choice
 
     def is_time_uncertain(self, time_ns: int, index: int) -> bool:
-        """Return whether a clock was wrong at `time_ns`. `index` is the last entry marked up to that time."""
+        """Return whether a clock was wrong at `time_ns`. `index` is that of the last mark up to that time."""
         last, following = self.last_header(), self.covering(index + 1)
         for header in filter(None, (last, following)):
             if any(one.has(time_ns) for one in header.uncertain_times):
                 return True
         if following is None or following.accounts_index is not None:
             return False
-        # Release 0.1 records no periods. After its clock was set back, successive writes have identical
-        # times.
+        # Release 0.1 does not record uncertain periods, but a clock that was set back leaves successive
+        # writes with identical timestamps.
         further = self.covering(following.last_index + 1)
         marks = [one for one in (*following.marks, *(further.marks if further else ())) if one.index > index]
         return any(a.time_ns == b.time_ns and a.revision < b.revision for a, b in pairwise(marks))
 
     def mixing_warnings(self) -> list[str]:
-        """Return a warning if a copy of the archive seems to have merged two timelines of release 0.1.
+        """Return a warning if copying the archive seems to have merged two timelines written by release 0.1.
 
-        That release reuses the id of a deleted timeline. The remaining files of the deleted one then have
-        higher indexes, but earlier times, than a base of its successor.
+        That release reuses the id of a deleted timeline. Files left over from the deleted timeline then have
+        higher indexes but earlier timestamps than a base in the new timeline.
         """
         cluster_id = self.timeline.cluster_id
         if all(names.derived_id(cluster_id, number) != self.id for number in range(DERIVED_IDS_MAX)):
@@ -276,11 +276,11 @@ class TimelineCatalog:
             return None
 
     def covering(self, index: int) -> SegmentHeader | None:
-        """Return the header of a segment that has the entry `index`."""
+        """Return the header of a segment that contains entry `index`."""
         return next((one for one in self._headers_up_to(index) if one.last_index >= index), None)
 
     def segment_with(self, index: int) -> int:
-        """Return the first index of the segment that has entry `index`; `index` if none is listed."""
+        """Return the first index of the segment containing entry `index`, or `index` if none is listed."""
         position = bisect_left(self.segments, index)
         if position < len(self.segments) and self.segments[position] == index:
             return index
@@ -307,7 +307,7 @@ class TimelineCatalog:
         return max(self.timeline.start_revision, 0 if end is None else end.revision)
 
     def gap_reason(self, last_index: int) -> str | None:
-        """Return why the members did not continue the log after an index; None if a file was lost."""
+        """Return why the members did not continue the log after an index, or None if a file was lost."""
         later = [one for one in self.bases if one.index > last_index]
         for base in later:
             if base.gap is not None and base.gap.after_index <= last_index:
@@ -317,7 +317,7 @@ class TimelineCatalog:
         return "the log has not reached the next base" if is_ahead else None
 
     def check_headers(self, advance: Callable[[], object] = lambda: None, after_index: int = 0) -> None:
-        """Read the headers from an index on, to find wrong sizes and the holes that bisection misses.
+        """Read the headers after `after_index`, to find wrong sizes and holes that binary search misses.
 
         `advance` is called once per header.
         """
@@ -340,10 +340,10 @@ class TimelineCatalog:
         self.is_checked |= not after_index
 
     def check_sizes(self) -> None:
-        """Check that all bases and segments exist and have their sizes.
+        """Check that all bases and segments exist and have the expected sizes.
 
-        A long log is checked only from the newest base on. Files that a member has reported as damaged are
-        excluded too.
+        If the log is long, only the part after the newest base is checked. Files that a member has reported
+        as damaged are also excluded.
         """
         for base in self.bases[:]:
             try:
@@ -410,7 +410,7 @@ class TimelineCatalog:
         return Choice(base, mark.revision, mark.index, mark, is_end, self._has_late_writes(mark))
 
     def _has_late_writes(self, mark: Mark) -> bool:
-        """Return whether a write lies between `mark` and the next exact mark, so that its time is unknown."""
+        """Return whether a write with an unknown time lies between `mark` and the next exact mark."""
         index = mark.index
         while header := self.covering(index + 1):
             for one in header.marks:
@@ -526,13 +526,13 @@ class TimelineCatalog:
         return next((index for index in suspects if self.covering(index) is None), None)
 
     def _reach(self, base: BaseManifest, index_max: int) -> Mark:
-        """Return the last mark that a replay from `base` reaches, up to the segment with `index_max`."""
+        """Return the last mark that a replay from `base` reaches, stopping at the segment of `index_max`."""
         while True:
             problems = len(self.problems)
             hole = self._first_hole(base.index, index_max)
             headers = self._headers_up_to(index_max if hole is None else hole - 1)
             last = max([base.mark, *(one.marks[-1] for one in headers)], key=lambda mark: mark.index)
-            if problems == len(self.problems):  # else a new hole was found: search again
+            if problems == len(self.problems):  # otherwise a new hole was found, so search again
                 return last
 
     def _end_reason(self, last_index: int, following: BaseManifest | None) -> str:

@@ -1,7 +1,7 @@
 """Describes how two states of a cluster differ.
 
-`verify` compares the summary of a replay with that of the next base. `restore` compares the `Accounts` of
-the restored moment with the newest ones, to warn of old users and passwords.
+`verify` compares the summary of a replay with the summary of the next base. `restore` compares the restored
+`Accounts` with the newest accounts, to warn that it brings back old users and passwords.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def _listed(names: list[bytes]) -> str:
 
 
 def summarize(state: State) -> Summary:
-    """Summarize a state by reading all of it. Its compactions must have finished."""
+    """Summarize a state by reading all of it. All pending compactions must have finished."""
     store, backend = state.store, state.backend
     return {
         "revision": store.revision,

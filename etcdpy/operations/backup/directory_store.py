@@ -22,7 +22,7 @@ _TRANSIENT: Final = (errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EAGAIN, err
 
 
 class DirectoryStore:
-    """`Store` on a file system with hard links. Making a link is atomic, and fails if its name exists."""
+    """A `Store` on a file system with hard links. Linking is atomic, and fails if the name exists."""
 
     is_remote = False
 
@@ -56,7 +56,7 @@ class DirectoryStore:
             try:
                 with path.open("rb") as file:
                     file.seek(start)
-                    # `read` allocates the requested length, which is usually far above the file's size.
+                    # `read` allocates the requested length, which is usually much larger than the file.
                     rest = max(os.fstat(file.fileno()).st_size - start, 0)
                     return file.read(rest if length is None else min(length, rest))
             except (*_ABSENT, IsADirectoryError):

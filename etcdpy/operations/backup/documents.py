@@ -1,4 +1,4 @@
-"""Encodes the classes of `format` as one line of JSON, with the format version and a checksum.
+"""Encodes the classes in `format` as one line of JSON, including the format version and a checksum.
 
 The checksum covers the values, not their layout, so changed line endings or indentation do no harm.
 """

@@ -55,7 +55,7 @@ class Identities:
         return bool(self._keys)
 
     def check(self, name: str, recipients: Iterable[str]) -> None:
-        """Raise WrongKeyError unless one of the keys belongs to one of the recipients of a file."""
+        """Raise WrongKeyError unless at least one key matches a recipient of the file."""
         wanted = sorted(map(printable, recipients))
         own = [str(key.to_public()) for key in self._keys]
         if not set(own).intersection(wanted):
@@ -76,7 +76,7 @@ def generate_identity() -> tuple[str, str]:
 
 
 class _Streams:
-    """The input and output stream for `pyrage`. Saves their exceptions, which `pyrage` reduces to text."""
+    """The input and output stream for `pyrage`. Keeps exceptions, because `pyrage` turns them into text."""
 
     def __init__(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
         self._pieces = filter(None, pieces)

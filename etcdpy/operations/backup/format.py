@@ -34,7 +34,7 @@ class Timeline:
         reason: why the timeline was created, for operators.
         parent, parent_index: the timeline and the index from which it branched, if known.
         start_index, start_term, start_revision: identify the entry after which its log begins.
-        anchor: a request at or before that entry. Members use it to recognise a timeline without files.
+        anchor: a request at or before that entry. It lets members recognise a timeline that is still empty.
     """
 
     id: str
@@ -57,7 +57,7 @@ class Timeline:
 class Mark(NamedTuple):
     """A timestamp marker: at `time_ns`, a member had applied entry `index` and was at `revision`.
 
-    A mark is approximate if the member was catching up, so that the entries were committed earlier.
+    A mark is approximate if the member was catching up, because the entries were then committed earlier.
     """
 
     index: int  # type: ignore[assignment]  # hides the method of tuples
@@ -76,14 +76,14 @@ class Anchor:
 
     @classmethod
     def of(cls, entry: Entry) -> Anchor:
-        """Return an entry's anchor. It hashes only the request id, so that no value can be guessed."""
+        """Return an entry's anchor. Only the request id is hashed, so the digest cannot reveal a value."""
         identity = b"%d" % _request_id(entry.data) if entry.type == EntryType.NORMAL else entry.data
         return cls(entry.index, entry.term, hashlib.sha256(identity).hexdigest())
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Period:
-    """The times from `first_ns` to `last_ns`."""
+    """The time interval from `first_ns` to `last_ns`, inclusive."""
 
     first_ns: int
     last_ns: int
@@ -136,7 +136,7 @@ class SegmentHeader:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Entries after `after_index` were not archived. The base that has this record closes the gap."""
+    """Records that entries after `after_index` were not archived. Stored in the base that closes the gap."""
 
     after_index: int
     reason: str
@@ -163,7 +163,7 @@ class StoredFile:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BaseState:
-    """The metadata of a base that is known before its upload: the state after entry `index`, at `time_ns`.
+    """Base metadata that is known before the upload. It describes the state after `index`, at `time_ns`.
 
     Attributes:
         release, lease_ttl_min_s: the settings of the member that had this state.
@@ -219,7 +219,7 @@ class BaseManifest(BaseState):
 
 
 def recorded_retention_s(last_segment: SegmentHeader | None, newest_base: BaseManifest | None) -> int:
-    """Return the retention in the later of two files that record one; 0 if neither does."""
+    """Return the retention that the two files most recently recorded; 0 if neither records it."""
     found = [(last_segment.last_index, last_segment.retention_s)] if last_segment else []
     found += [(newest_base.index, newest_base.retention_s)] if newest_base else []
     return max((one for one in found if one[1]), default=(0, 0))[1]

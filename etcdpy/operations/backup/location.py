@@ -53,7 +53,7 @@ def parse_url(text: str) -> Location:
 
 
 def import_extra(module: str, purpose: str) -> Any:
-    """Import a package of the extra `backup`. Raises SettingError if it is not installed."""
+    """Import a package from the `backup` extra. Raises SettingError if it is not installed."""
     try:
         return importlib.import_module(module)
     except ImportError as error:

@@ -17,12 +17,12 @@ class MemoryStore:
     """A `Store` backed by a dictionary.
 
     Attributes:
-        contents: the files by name. Several stores may share them and have different faults.
+        contents: the files by name. Stores with different faults may share this dictionary.
         is_down: all operations fail.
         bytes_max: writes fail if the total size of the files would exceed this.
         before, after: hooks called with the operation (`create`, `upload`, `read`, `list`, `delete`) and the
-            name. They may raise StoreError. In `after`, that simulates a request that takes effect but times
-            out.
+            name. They may raise StoreError. Raising in `after` simulates a request that takes effect but
+            times out.
         counts: the number of operations of each kind.
     """
 

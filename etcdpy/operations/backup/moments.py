@@ -1,4 +1,4 @@
-"""The moment to which an archive is replayed, and the choice of the files for it.
+"""Defines the moment up to which an archive is replayed, and chooses the files needed to reach it.
 
 Many entries do not raise the revision: lease grants, user changes and compactions. The state *at revision N*
 is the state right after the entry that created N, so it does not depend on what is archived later. An index
@@ -34,7 +34,7 @@ class Moment:
 
 
 def parse_time(text: str) -> int:
-    """Parse an RFC 3339 time into Unix nanoseconds. Raises SettingError, also if the zone is missing."""
+    """Parse an RFC 3339 time into Unix nanoseconds. Raises SettingError if it is invalid or has no zone."""
     example = "such as 2026-01-31T14:05:00Z or 2026-01-31T15:05:00+01:00"
     plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", unwrap(text).upper())  # as Go prints it
     plain = re.sub(r" *(UTC|GMT)$", "Z", plain)
@@ -50,7 +50,7 @@ def parse_time(text: str) -> int:
         raise SettingError(f"the time {text!r} needs a time of day with a zone, {example}")
     if not 1970 <= moment.year < 9999:  # later error messages must be able to format the time
         raise SettingError(f"{text!r} is not a time {example}")
-    nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops them
+    nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops nanoseconds
     microseconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)
     return 1000 * microseconds + (int(nanoseconds[1].ljust(3, "0")) if nanoseconds else 0)
 

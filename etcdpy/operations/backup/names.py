@@ -36,10 +36,10 @@ def manifest_name(timeline_id: str, index: int) -> str:
 
 
 def derived_id(cluster_id: int, number: int) -> str:
-    """Return the id that release 0.1 gives to a cluster's timeline: the first free one, from number 0."""
+    """Return a timeline id as release 0.1 derives it. That release uses the lowest free `number`."""
     return hashlib.sha256(b"%x/%d" % (cluster_id, number)).hexdigest()[:16]
 
 
 def random_id(number: int) -> str:
-    """Return 64 random bits as the id of a timeline or of an upload."""
+    """Format 64 random bits as a timeline id or an upload id."""
     return f"{number:016x}"

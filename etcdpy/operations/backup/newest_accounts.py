@@ -55,7 +55,7 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
 
 
 def _copy_latest(replay: Replay, backend: Backend, progress: ShowProgress) -> None:
-    """Copy the accounts of the replay, or those of the newest base if that is later."""
+    """Copy the accounts from the replay or from the newest base, whichever is later."""
     base = replay.timeline.bases[-1]
     if base.index > replay.index:
         with (

@@ -31,12 +31,12 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.location import Location
 
-# Stores accept 10,000 parts of at least 5 MiB. With this part size, a file may have 78 GiB.
+# Stores accept up to 10,000 parts of at least 5 MiB each. This part size allows files of up to 78 GiB.
 PART_BYTES: Final = 8 << 20
 CONNECT_TIMEOUT: Final = timedelta(seconds=5)
-# The largest request is about one part, so this timeout requires a throughput of 140 kB/s.
+# The largest request is about the size of one part, so it needs 140 kB/s to finish within this timeout.
 REQUEST_TIMEOUT: Final = timedelta(seconds=60)
-# Callers report failures and retry, so the library only needs to cover short faults. Its retries are safe:
+# Callers report failures and retry, so the library only needs to cover brief outages. Its retries are safe:
 # creation is conditional (see `Store.create`), each upload has a new name, and deleted files are obsolete.
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
 REASON_LENGTH_MAX: Final = 400
@@ -87,7 +87,7 @@ class ObjectStore:
         if "endpoint" in settings and location.scheme == "gs":
             settings["base_url"] = settings.pop("endpoint")
         if "endpoint" in settings and location.scheme == "s3":
-            settings["aws_endpoint_url_s3"] = settings["endpoint"]  # else its variable overrides the URL
+            settings["aws_endpoint_url_s3"] = settings["endpoint"]  # or the environment overrides the URL
         with _explained(f"cannot use {self.url}", SettingError):
             self._store = getattr(self._library.store, _CLASSES[location.scheme])(
                 location.bucket,
@@ -147,7 +147,7 @@ class ObjectStore:
             self._store.delete(name)
 
     def _put(self, name: str, content: bytes | Iterator[bytes]) -> None:
-        """Write bytes in one request, or an iterator as a multipart upload, which is aborted on failure."""
+        """Upload bytes in one request, or an iterator in parts. A failed multipart upload is aborted."""
         with _explained(f"cannot write {name} to {self.url}"):
             self._store.put(name, content, chunk_size=PART_BYTES, max_concurrency=2)
 
@@ -188,7 +188,7 @@ class _PartUpload:
 
 
 def is_profile_ignored() -> bool:
-    """Return whether the environment expects keys from a profile of the AWS tools."""
+    """Return whether the environment names an AWS profile but provides no access key."""
     return bool(os.environ.get("AWS_PROFILE")) and not os.environ.get("AWS_ACCESS_KEY_ID")
 
 
@@ -205,7 +205,7 @@ def _settings(location: Location) -> dict[str, str]:
 
 
 def _read_certificates(path: Path) -> str:
-    """Return the certificates in the file of `AWS_CA_BUNDLE` as plain PEM. Raises SettingError."""
+    """Return the certificates in the `AWS_CA_BUNDLE` file as plain PEM. Raises SettingError."""
     try:
         with path.open("rb") as file:
             data = file.read(CA_BUNDLE_BYTES_MAX)

@@ -114,7 +114,7 @@ def apply_segment(
 
 @contextmanager
 def explained_failures(parent: Path | None) -> Iterator[None]:
-    """Convert errors in writing the temporary files in `parent`, and lack of memory, to BackupError."""
+    """Convert out-of-memory errors and failures to write temporary files in `parent` to BackupError."""
     try:
         yield
     except (OSError, BackendError) as error:

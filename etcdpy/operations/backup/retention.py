@@ -1,4 +1,4 @@
-"""Pruning: deletes the files of a timeline that are not needed to restore the retention period."""
+"""Prunes a timeline: deletes files that are not needed to restore any moment in the retention period."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 class Retention:
     """The retention period: the `length_ns` before `now_ns`. Every moment in it must stay restorable.
 
-    A clock that is far ahead would make all files look old, and in the archive it looks the same as a long
-    idle period. The age of a base is therefore the sum of the intervals between successive bases up to now,
-    each capped at `pause_ns_max`. With correct clocks this never exceeds the real age, and each forward jump
-    of a clock adds at most `pause_ns_max`.
+    A clock that is far ahead would make all files look old, and the archive cannot tell such a clock from a
+    long idle period. The age of a base is therefore the sum of the intervals between successive bases up to
+    now, with each interval capped at `pause_ns_max`. With correct clocks this sum never exceeds the real age,
+    and each forward clock jump adds at most `pause_ns_max`.
     """
 
     now_ns: int
@@ -32,7 +32,7 @@ class Retention:
     pause_ns_max: int
 
     def first_needed(self, bases: Sequence[BaseManifest]) -> BaseManifest | None:
-        """Return the newest of `bases`, which are sorted by index, that is older than the retention."""
+        """Return the newest base from before the retention period. `bases` must be sorted by index."""
         # Clamp the times, so that they never decrease and none is in the future.
         times = accumulate((min(base.time_ns, self.now_ns) for base in bases), max)
         age_ns, later_ns = 0, self.now_ns
@@ -44,7 +44,7 @@ class Retention:
         return None
 
     def is_final(self, newest: BaseManifest) -> bool:
-        """Return whether `first_needed` stays the same until there is another base."""
+        """Return whether the result of `first_needed` will stay the same until a new base is made."""
         return self.now_ns - newest.time_ns >= min(self.length_ns, self.pause_ns_max)
 
 
@@ -85,7 +85,7 @@ def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
 
 
 def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]:
-    """Yield the files that a base replaces. Manifests come first, so that none refers to a deleted file."""
+    """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
     listed = sorted(store.files(bases))
@@ -93,8 +93,8 @@ def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]
         for found in filter(None, map(pattern.fullmatch, listed)):
             if int(found[1]) < base.index:
                 yield f"{bases}/{found[0]}"
-    # Also keep the last segment that begins at or before the base. It has the marks around the base, and in
-    # an idle cluster it is the end of the log, which members compare with their own log.
+    # Also keep the last segment that begins at or before the base: it holds the marks around the base. In an
+    # idle cluster it is also the end of the archived log, which members compare with their own logs.
     first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
     if (needed := catalog.covering(base.index + 1)) is not None:
         first_kept = min(first_kept, needed.first_index)

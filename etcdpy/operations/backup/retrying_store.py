@@ -1,4 +1,4 @@
-"""A store that retries reads during an outage, for the tools. Members retry in their next round instead."""
+"""A store that retries reads during an outage. Only the tools use it; members retry in their next round."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class Store(Protocol):
         """
 
     def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
-        """Return a file or a byte range, which is cut short at the end of the file. Raises MissingError."""
+        """Return a file's contents, or a byte range truncated at end of file. Raises MissingError."""
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
         """Yield the file names in a folder that sort after `after`, without the folder, in any order."""
@@ -58,7 +58,7 @@ class Store(Protocol):
 
 
 class Upload(Protocol):
-    """A file that is written in pieces. The last call must be `finish` or `abort`, also after an error."""
+    """A file that is written in pieces. Always call `finish` or `abort` last, even after an error."""
 
     def write(self, data: bytes) -> None: ...
 

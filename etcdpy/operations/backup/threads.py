@@ -21,13 +21,14 @@ AHEAD_BYTES_MAX: Final = 64 << 20
 
 
 class ReadAhead(Generic[T]):
-    """Reads numbered files before they are needed. An error is raised only if its file is requested.
+    """Reads numbered files before they are needed. A read error is raised only if that file is requested.
 
-    The threads are reused until `close`: starting one waits for the scheduler, which is slow under load.
+    The threads are reused until `close`, because starting a thread waits for the OS scheduler, which is slow
+    under load.
 
     Args:
         keys: the files that will probably be requested, in ascending order.
-        size_of: returns the memory that the result for a key takes.
+        size_of: returns how much memory the result for a key uses.
     """
 
     def __init__(
@@ -41,7 +42,7 @@ class ReadAhead(Generic[T]):
         self._jobs: queue.SimpleQueue[tuple[int, Future[T]] | None] = queue.SimpleQueue()
 
     def get(self, key: int) -> T:
-        """Return the result for a key, and start to read the following ones."""
+        """Return the result for a key, and start reading ahead from there."""
         started, keys = self._started, self._keys
         while started and started[0][0] < key:
             self._take()
@@ -63,12 +64,12 @@ class ReadAhead(Generic[T]):
         return future
 
     def _start(self, key: int) -> bool:
-        """Start to read a file. Return False if it exceeds the memory limit or there is no thread."""
+        """Start reading a file. Return False if that would exceed the memory limit or no thread can run."""
         size = self._size_of(key)
         if self._started_bytes + size > AHEAD_BYTES_MAX:
             return False
         if self._threads <= len(self._started):
-            with suppress(RuntimeError):  # the limit of threads or of address space
+            with suppress(RuntimeError):  # out of threads or address space
                 threading.Thread(target=self._work, name="backup-read", daemon=True).start()
                 self._threads += 1
         if not self._threads:

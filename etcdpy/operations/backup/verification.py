@@ -1,4 +1,4 @@
-"""Checks a timeline: reads every file, replays the log from each base, and compares with the next base."""
+"""Checks a timeline: reads every file, replays from each base, and compares the result with the next base."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Report:
 
     Attributes:
         entries: the number of replayed entries.
-        comparisons: the number of bases that equal the replay up to them.
+        comparisons: the number of bases that matched the state replayed from the previous base.
     """
 
     bases: int
@@ -74,7 +74,7 @@ class _Verification:
     def _check_base(
         self, base: BaseManifest, following: BaseManifest | None, expected: Summary | None
     ) -> Summary | None:
-        """Compare a base with `expected`, the result of the replay up to it, and replay the log after it.
+        """Compare a base with `expected`, the state replayed so far. Then replay the log after the base.
 
         Return the expected summary of the following base, or None if the replay does not reach that base.
         """
@@ -136,7 +136,7 @@ class _Verification:
             timeline.problems.setdefault(names.segment_name(timeline.id, first_index), error)
 
     def _is_pruned(self, error: Exception) -> bool:
-        """Return whether a missing file was pruned during the check, so that it precedes the oldest base."""
+        """Return whether a missing file precedes the oldest base, and so was pruned during the check."""
         if not isinstance(error, MissingError):
             return False
         index = error.name.rpartition("/")[2][:20]

@@ -1,7 +1,7 @@
 """Creates and removes the temporary directory in which a replay builds its database.
 
 The database holds all cluster data unencrypted, so only the owner can read the directory. The directory is
-removed at the end, also after an error or a signal, but `kill -9` or a power loss leaves it behind. Each
+removed at the end, even after an error or a signal, but `kill -9` or a power loss leaves it behind. Each
 replay therefore locks its own directory, and first removes unlocked directories that earlier replays left in
 the same place.
 """
@@ -64,7 +64,7 @@ def _free_bytes(directory: Path) -> int:
 
 
 def _create_locked(parent: Path) -> tuple[Path, int]:
-    """Create a directory. Return it with the file descriptor that holds its lock.
+    """Create a directory, and return it along with the file descriptor that holds its lock.
 
     Retries if another replay removes the directory before it is locked.
     """

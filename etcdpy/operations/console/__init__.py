@@ -1,6 +1,6 @@
 """The web console: a browser UI that shows the keys, their history and the cluster.
 
-The pages call the JSON gateway with the permissions of the signed-in user. The modules add what it lacks.
+The pages call the JSON gateway as the signed-in user. These modules provide what the gateway lacks.
 
     static/, pages   the HTML, JavaScript and CSS; how they are served
     console          routes and access checks, and the versions of a key (read this first)

@@ -130,8 +130,8 @@ class Console:
     async def _call(self, request: Request, call: GatewayCall, name: str, body: bytes) -> Response:
         """Run a console API call with the permissions of the request's token."""
         if name.startswith(_MEMBERS):
-            # The target member checks permissions. Require a login here, to hide which members exist and are
-            # up.
+            # The target member checks permissions. Require a login here too, so that anonymous callers cannot
+            # learn which members exist or are up.
             self._require_login(call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
             return await self._member_calls.forward(member_id, method, body, token_of(call))
@@ -149,7 +149,7 @@ class Console:
         return Response(200, json.dumps(response), JSON)
 
     def _require_login(self, call: Call) -> str | None:
-        """Raise unless the caller is a user. Return the token, or None if authentication is disabled."""
+        """Require a logged-in user. Return the token, or None if authentication is disabled."""
         if not self._member.state.auth.is_enabled:
             return None
         user_info(self._member, call)

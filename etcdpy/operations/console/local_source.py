@@ -36,7 +36,7 @@ LOOP_WAIT_S: Final = 30.0
 
 
 class LocalSource:
-    """The doctor's `Source` for the local member. It does not check permissions; the caller must."""
+    """The doctor's `Source` for the local member. The caller is responsible for checking permissions."""
 
     def __init__(
         self,

@@ -36,11 +36,11 @@ CALL_S = 600.0
 
 
 class _MayRepeat(RpcError):
-    """A URL is unavailable, and the RPC is safe to retry at the next URL: it was unsent or read-only."""
+    """A URL is unavailable. The RPC is read-only or was never sent, so it can be retried at the next URL."""
 
 
 class MemberCalls:
-    """Calls methods of the JSON gateway on other members, with the token of the caller."""
+    """Calls JSON gateway methods on other members, using the caller's token."""
 
     def __init__(self, config: Config, member: MemberView) -> None:
         self._config = config

@@ -73,7 +73,7 @@ def certificates_in(source: Source | None, authorities: Source | None = None) ->
 
 
 def read_if_possible(source: Source | None) -> tuple[der.Certificate, ...]:
-    """Return the certificates in a file, or none if it is invalid. Connecting reports that error."""
+    """Return the certificates in a file. An invalid file yields none; connecting will report the error."""
     try:
         return read_certificates(source) if source else ()
     except BadTls:
@@ -81,7 +81,7 @@ def read_if_possible(source: Source | None) -> tuple[der.Certificate, ...]:
 
 
 def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:
-    """Return a certificate and its issuers, matched by name. If a CA was renewed, take the last to expire."""
+    """Return a certificate and its issuers, matched by name. For a renewed CA, use the latest expiry."""
     chain = [first]
     while issuers := [one for one in candidates if one.subject == chain[-1].issuer]:
         issuer = max(issuers, key=lambda one: one.not_after)

@@ -102,8 +102,8 @@ def _handshake_failure(error: OSError, dialer: Dialer) -> Failure:
 def _has_asked_for_certificate(dialer: Dialer) -> bool:
     """Return whether a TLS 1.2 handshake failed only after the server had sent its certificate.
 
-    The error does not show this. So retry without any trusted CA: if everything else is negotiated, that
-    attempt fails while verifying the server's certificate.
+    The error does not say at which step the handshake failed, so this retries without any trusted CA. If the
+    earlier steps succeed, the retry fails when it verifies the server's certificate.
     """
     try:
         with dialer.connect() as connection:

@@ -52,7 +52,7 @@ def gather(access: Access, local: Source | None = None) -> Observations:
 
 
 def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
-    """Return whether an advertised URL is as safe for a token as one of the endpoints that the user gave."""
+    """Return whether an advertised URL protects a token as well as some endpoint that the user gave."""
     if url.startswith(("https:", "unixs:")):
         return True
     plain = [one for one in given_urls if not one.startswith(("https:", "unixs:"))]
@@ -116,7 +116,7 @@ class _Examination:
         )
 
     def _examine(self, listed: Sequence[pb.Member]) -> int:
-        """Find and examine newly listed members. Return the highest commit index before examining them."""
+        """Find and examine newly listed members. Return the highest commit index seen beforehand."""
         new = [member for member in listed if member.ID not in self._found]
         self._found.update(zip((one.ID for one in new), threads.map_at_once(self._find, new), strict=True))
         self._own = list(dict.fromkeys([*self._own, *filter(None, self._found.values())]))
@@ -151,7 +151,7 @@ class _Examination:
         return Failure(Cause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
 
     def _find(self, member: pb.Member) -> Visit | None:
-        """Return the visit of a member: at a given endpoint if possible, else at its best advertised URL."""
+        """Return a member's `Visit`, using a given endpoint if possible, else its best advertised URL."""
         for visit in self._own:
             if visit.contact.member_id == member.ID:
                 return visit
@@ -254,7 +254,7 @@ def _wrong_url(url: str, detail: str, other_cluster_id: int = 0) -> Visit:
 
 
 def _of_main_cluster(visits: list[Visit]) -> list[Visit]:
-    """Return the visits of the cluster with the most endpoints. On a tie, the first cluster wins."""
+    """Return the visits to the cluster that has the most endpoints. On a tie, the first cluster wins."""
     ids = {one: one.contact.status.header.cluster_id for one in visits if one.contact.status}
     main = max(ids.values(), key=list(ids.values()).count, default=0)
     return [visit for visit in visits if ids.get(visit, main) == main]
@@ -271,7 +271,7 @@ def _list_members(connected: list[Visit]) -> str:
 
 
 def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
-    """Return the member list that most members confirmed, or else the one with the highest applied index."""
+    """Return the member list that most members confirmed, or else the list with the highest applied index."""
     contacts = [one.contact for one in visits if one.contact.listed]
     views = [one.view for one in contacts if one.is_confirmed]
 

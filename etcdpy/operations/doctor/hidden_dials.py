@@ -1,11 +1,13 @@
 """Finds working peer connections that etcd reports as lost.
 
-etcd has one "active" flag for both directions of a link. When a peer can no longer dial it, etcd clears the
-flag, although the streams that it has dialled itself still carry the peer's messages. Its own messages then
-travel as separate requests, but two followers exchange none until the next election, so the flag stays clear.
+etcd has a single "active" flag for both directions of a link. When a peer can no longer dial an etcd member,
+that member clears the flag, although the streams that it dialled itself still carry the peer's messages. The
+member then sends its own messages as separate requests. Two followers exchange no messages until the next
+election, however, so between followers the flag stays clear.
 
-Two counters together show that such a dial works. The peer keeps writing link heartbeats to the streams, and
-etcd's probes of the peer succeed. The heartbeats alone would prove nothing if packets are dropped silently.
+Two counters together show that the member's own dial still works: the peer keeps writing link heartbeats to
+the streams, and the member's probes of the peer succeed. The heartbeats alone would prove nothing if packets
+were being dropped silently.
 """
 
 from __future__ import annotations
@@ -23,8 +25,8 @@ if TYPE_CHECKING:
 
 # Each stream carries a link heartbeat every 1.7 s.
 HEARTBEAT_WINDOW_S: Final = 2.0
-# etcd has two probers for each peer. Each records a round trip every 5 s while it fails, and every 30 s while
-# it succeeds. So healthy probers leave at least one of three such windows without a new record.
+# etcd has two probers per peer. Each records a round trip every 5 s while failing, and every 30 s while
+# succeeding. If both are healthy, at least one of three consecutive windows therefore has no new record.
 PROBE_WINDOW_S: Final = 5.5
 PROBE_WINDOWS_MAX: Final = 3
 
@@ -32,7 +34,7 @@ PROBE_WINDOWS_MAX: Final = 3
 def add_hidden_dials(visits: list[Visit]) -> None:
     """Add the working dials that etcd does not report to `connected_peers` in the visits' metrics.
 
-    This waits only if a member of etcd and a peer both report their link as lost.
+    This sleeps between samples, but only if an etcd member and a peer both report their link as lost.
     """
     after = {visit: visit.contact.metrics for visit in visits if visit.contact.metrics}
     dials = [(one, peer) for one, peer in permutations(after, 2) if _may_be_hidden(after[one], after[peer])]
@@ -68,7 +70,7 @@ def _may_be_hidden(own: Metrics, peer: Metrics) -> bool:
 
 
 def _fetch_metrics(visit: Visit) -> Metrics | None:
-    """Return the member's current metrics; None on failure, because stale counters would confirm a dial."""
+    """Return the member's current metrics, or None on failure: stale counters could pass for a good dial."""
     assert visit.source is not None
     metrics = visit.source.with_details(visit.contact).metrics
     return None if metrics is visit.contact.metrics else metrics

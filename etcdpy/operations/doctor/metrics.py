@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     Series = list[tuple[dict[str, str], float]]
 
-# Flags that should have the same value on all members. The quota should too, but is read separately.
+# Flags that should have the same value on all members. The quota should also match, but is read separately.
 SHARED_FLAGS: Final = (
     *("election-timeout", "heartbeat-interval", "pre-vote", "strict-reconfig-check", "max-learners"),
     *("auto-compaction-mode", "auto-compaction-retention", "max-request-bytes", "max-txn-ops", "auth-token"),
@@ -110,7 +110,7 @@ def parse_metrics(text: str) -> Metrics:
 
 
 def parse_command_line(variables: str) -> dict[str, str]:
-    """Return the `FLAGS` in the command line that `/debug/vars` shows. Raises ValueError."""
+    """Return the values of `FLAGS` from the command line in `/debug/vars`. Raises ValueError."""
     fields = json.loads(variables)
     arguments = fields.get("cmdline") if isinstance(fields, dict) else None
     if not isinstance(arguments, list):

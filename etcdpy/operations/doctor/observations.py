@@ -75,9 +75,9 @@ class Metrics:
     """The metrics that the rules use. Counters and histograms cover the time since the member started.
 
     Attributes:
-        connected_peers: the members whose peer port this member reaches. A connection in one direction is
-            enough for raft messages in both.
-        foreign_peers: the members that it rejects because they have a different history id.
+        connected_peers: the members whose peer port this member can reach. A connection dialled by either
+            side carries raft messages in both directions.
+        foreign_peers: the members that this member rejects because they have a different history id.
         sent_bytes: the bytes sent to each peer, including link heartbeats.
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
         flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
@@ -148,7 +148,7 @@ class RaftView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerAnswer:
-    """The response at the peer URL of a member that serves no clients. With TLS, the fields stay unset.
+    """The response from the peer URL of a member that serves no clients. The fields are unset for TLS.
 
     Attributes:
         is_empty: the member has no data and is waiting to join.
@@ -226,7 +226,7 @@ class Contact:
 
 @dataclass(frozen=True, slots=True)
 class Hash:
-    """The hash of a member's keys. Hashes are comparable only if both of their revisions are equal."""
+    """The hash of a member's keys. Two hashes are comparable only if both revision fields match."""
 
     revision: int
     compact_revision: int
@@ -241,7 +241,7 @@ class SeenMember:
         peer_ports: the handshake result for each TLS peer URL; None if the handshake failed.
         peer_answer: None if nothing responds at its peer URLs, or if the member serves clients.
         has_foreign_peer_url: a different server responds at its peer URLs.
-        hash: the hash, a string with the reason why it is missing, or None if it was not requested.
+        hash: the hash, a string that explains why it is missing, or None if it was not requested.
     """
 
     id: int
@@ -276,7 +276,7 @@ class SeenMember:
         return None if self.metrics is None else self.metrics.backup
 
     def is_set(self, flag: str) -> bool | None:
-        """Return whether a boolean flag has one of Go's spellings of true; None if it is not reported."""
+        """Return whether a boolean flag is true, as Go parses it; None if the flag is not reported."""
         text = self.metrics.flags.get(flag) if self.metrics else None
         return None if text is None else text.lower() in ("1", "t", "true")
 

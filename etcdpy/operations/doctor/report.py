@@ -79,7 +79,7 @@ class Program:
 
 @dataclass(frozen=True, slots=True)
 class Unchecked:
-    """A check that was not possible. `member` is a name, or empty for all members."""
+    """A check that could not be run. `member` is a member's name, or empty if all members are affected."""
 
     check: str
     reason: str

@@ -1,9 +1,9 @@
 """Raw socket connections to an endpoint, to fetch HTTP pages and certificates and to diagnose gRPC failures.
 
-No password or token is sent on them. All functions block, and all have timeouts.
+No password or token is sent on these connections. All functions block, and all have timeouts.
 
-`net.http1.client` is not used, because doctor runs without an event loop, and must perform the lookup, the
-connection, the handshake and the verification separately to report which of them fails.
+`net.http1.client` is not used, because doctor runs without an event loop. Doctor must also perform the
+lookup, connection, handshake and verification separately, to report which step fails.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ class Dialer:
         return connection
 
     def get(self, path: str, timeout_s: float) -> Page:
-        """Fetch a page. Raises OSError, also for a status other than 200."""
+        """Fetch a page. Raises OSError on failure, including any status other than 200."""
         if self.is_secure:
             connection: socket.socket = self.connect_tls(
                 verifies=self.tls.verify, shows_certificate=True, protocol="http/1.1"
@@ -205,7 +205,7 @@ def unix_s() -> float:
 
 
 def _is_complete(response: bytearray) -> bool:
-    """Return whether the whole Content-Length has arrived. etcd's peer port closes only after 5 s."""
+    """Return whether Content-Length bytes have arrived. etcd's peer port takes 5 s to close the socket."""
     head_bytes = response.find(b"\r\n\r\n")
     length = _LENGTH.search(response, 0, max(head_bytes, 0))
     return length is not None and len(response) >= head_bytes + 4 + int(length[1])

@@ -223,7 +223,7 @@ class RemoteSource:
 
 
 def _call_failure(error: EtcdError) -> Failure:
-    """Return the cause for a server that speaks HTTP/2, but sends no status."""
+    """Return the failure to report for a server that speaks HTTP/2 but returns no status."""
     if error.code is grpc.StatusCode.DEADLINE_EXCEEDED:
         return Failure(Cause.NO_RESPONSE)
     if error.code is grpc.StatusCode.UNIMPLEMENTED:

@@ -1,4 +1,4 @@
-"""Runs blocking work in daemon threads, so that a hung member blocks neither other queries nor the exit."""
+"""Runs blocking work in daemon threads, so that a hung member cannot block other queries or process exit."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class Visit:
     is_examined: bool = False
 
     def ask_status(self) -> None:
-        """Refresh the status. On failure keep the previous status, unless it is an authentication error."""
+        """Refresh the status. Keep the previous status on any error except an authentication error."""
         assert self.source is not None
         try:
             status = self.source.call(rpcs.STATUS, pb.StatusRequest(), self.token)
@@ -66,7 +66,7 @@ class Visit:
         self.contact = replace(self.contact, listed=tuple(members) if is_own else ())
 
     def _confirm_read(self) -> None:
-        """Perform a linearizable read. It reads the member list, which unlike keys works during any alarm."""
+        """Make a linearizable read of the member list. Unlike reading keys, this works during any alarm."""
         assert self.source is not None
         started = time.monotonic()
         try:

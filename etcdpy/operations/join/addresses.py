@@ -48,7 +48,7 @@ def means_own_machine(url: Url) -> bool:
 
 
 async def is_elsewhere(url: Url) -> bool:
-    """Return whether a URL's host resolves, and only to addresses of other machines."""
+    """Return whether a URL's host resolves and all of its addresses belong to other machines."""
     if url.is_unix:
         return False
     try:

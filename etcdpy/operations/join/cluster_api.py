@@ -135,7 +135,7 @@ class ClusterApi:
         return Listing(url, view, response.header.member_id)
 
     async def read_space(self, listings: Iterable[Listing]) -> tuple[DiskUse, ...]:
-        """Return the database size and quota of each member that answered MemberList and answers Status."""
+        """Return the database size and quota of each member that responds to both MemberList and Status."""
         urls = {one.member_id: one.url for one in listings if one.view is not None}
         found = await asyncio.gather(*map(self._read_space_at, urls.values()))
         return tuple(one for one in found if one is not None)

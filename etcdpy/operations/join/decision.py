@@ -10,7 +10,7 @@ The state of a join is this member's entry in the cluster's member list, found b
     unstarted   ... and is a voter   Adopt    voter       all other voters are healthy and dial us
     learner     a running learner    promote  voter       the leader accepts the request (`joiner.promote`)
 
-Without its evidence, the step is Wait. If the settings conflict with the cluster, it is Refuse.
+If the evidence is missing, the step is Wait. If the settings conflict with the cluster, the step is Refuse.
 
 A missing response never justifies a step: the silent member may be running, and may hold the only copy of the
 data. Three steps can do harm, and each requires evidence:
@@ -21,11 +21,11 @@ data. Three steps can do harm, and each requires evidence:
 - Removing the old member. All other voters must be healthy, and each must be dialling this process to reach
   the old member. A voter does that only if it has no connection to the old member and the old URL leads here.
 - Adopting the id of an unstarted voter. That voter may have voted before it published its URLs. This is
-  harmless if all other voters follow a leader and have applied all committed entries, or if there is only one
-  other voter, which every decision needs.
+  harmless if all other voters follow a leader and have applied all committed entries. It is also harmless if
+  there is only one other voter, because every decision then needs that voter.
 
-A member that would harm the cluster is rejected before the first change. With too small a quota it would
-raise NOSPACE for all members, and as an unreachable learner it would block later joins.
+A member that would harm the cluster is rejected before any change is made. A member whose quota is too small
+would raise NOSPACE for the whole cluster, and an unreachable learner would block later joins.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster import MemberRecord
     from etcdpy.state.cluster.founding import FoundingReport
 
-# The quota must exceed the database size by this margin: writes continue, and etcd counts pages differently.
+# The quota must exceed the database size by this margin, because writes continue during the join and etcd
+# counts pages differently.
 QUOTA_MARGIN_PERCENT = 10
 
 
@@ -247,7 +248,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
 
 
 def _find_conflict(applicant: Applicant, view: MemberList, own: MemberRecord | None) -> str:
-    """Return an error message if a member matches only our name or only our peer URLs, otherwise ""."""
+    """Return an error message if a member has our name or our peer URLs but not both; otherwise ""."""
     for member in view.members:
         urls = ",".join(member.peer_urls)
         if member is own:
@@ -270,9 +271,10 @@ def _find_conflict(applicant: Applicant, view: MemberList, own: MemberRecord | N
 
 
 def _check_quota(applicant: Applicant, space: tuple[DiskUse, ...]) -> Refuse | None:
-    """Reject a quota that cannot hold the data, unless no member has a larger quota.
+    """Reject a quota that is too small for the data, unless it is already the largest in the cluster.
 
-    Free pages count, because a member that replays the log instead of a snapshot grows to the same size.
+    Free pages count towards the size, because a member that replays the log instead of receiving a snapshot
+    grows just as large.
     """
     size_bytes = max((one.size_bytes for one in space), default=0)
     needed_bytes = size_bytes * (100 + QUOTA_MARGIN_PERCENT) // 100
@@ -334,7 +336,7 @@ def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: MemberRecord
     if own.is_learner:
         voters = [one for one in voters if one.id in seen.confirmed]
     elif not _is_second_voter(view, own):
-        # Ignore unstarted, empty founders. Two that missed the bootstrap would otherwise wait for each other.
+        # Ignore empty, unstarted founders, so that two that missed the bootstrap do not block each other.
         voters = [one for one in voters if one.client_urls or not _is_empty(seen, one)]
         if waiting := _wait_for_health(seen, voters):
             return waiting
@@ -367,7 +369,7 @@ def _wait_for_place(applicant: Applicant, view: MemberList, old: MemberRecord | 
 
 
 def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
-    """Wait for the database size before adding or removing a member.
+    """Wait until the database size is known before adding or removing a member.
 
     Adopting an id skips this check, because a manually added member may lack the credentials to read the
     size.

@@ -1,7 +1,7 @@
 """Refuses to start with a leftover `--force-new-cluster` while another voter still has the cluster's data.
 
-The check runs before anything is changed. The member serves its peer port meanwhile, because the other
-members may have the flag too and run the same check.
+The check runs before anything is changed. The member serves its peer port during the check, because the other
+members may also have the flag set and be running the same check.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ LINGER_S = 1.0
 
 
 async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: StoredCluster) -> None:
-    """Wait up to `WAIT_S` until every other voter has reported that it has no data of this cluster.
+    """Wait up to `WAIT_S` for every other voter to report that it has no data from this cluster.
 
     Raises:
         BootstrapError: a voter has the data.
@@ -92,7 +92,7 @@ async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Me
 async def _has_data(client: HttpClient, stored: StoredCluster, voter: MemberRecord) -> bool | None:
     """Return whether a voter has data with our cluster id and history id; None if it does not respond.
 
-    If the voter runs but a certificate is rejected, assume that it has the data.
+    If the voter is running but a certificate is rejected, assume that the voter has the data.
     """
     cluster_id = stored.identity.cluster_id
     headers = identity_headers(cluster_id, stored.history_id)

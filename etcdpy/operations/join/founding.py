@@ -1,4 +1,4 @@
-"""The cluster that a member with `--join` may bootstrap. A voter with data needs no other `join` module."""
+"""The cluster that a member with `--join` may bootstrap. Voters with data need only this part of `join`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def founding_cluster(config: Config) -> Cluster | None:
 
 
 def is_founder(config: Config, member_id: int) -> bool:
-    """Return whether an id is that of an initial member. Added and replaced members have different ids."""
+    """Return whether an id belongs to an initial member. Added and replaced members have different ids."""
     try:
         cluster = founding_cluster(config)
     except (BootstrapError, ConfigError):

@@ -70,7 +70,7 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
 
 
 async def promote(member: Member, log: Logger, root_password: str) -> None:
-    """Request the promotion of a running learner until it is a voter. An operator may promote it meanwhile.
+    """Keep requesting this learner's promotion until it is a voter. An operator may also promote it.
 
     Raises:
         ConfigError: a credentials file cannot be read.
@@ -168,8 +168,8 @@ class _Steps:
     async def _change(self, step: Add | Remove) -> None:
         """Send one membership change. After an error, the next survey decides whether to retry.
 
-        The cluster rejects a duplicate or delayed request: the peer URLs are taken, or the id is already
-        removed.
+        A duplicate or delayed request is harmless: the cluster rejects it because the peer URLs are already
+        taken or the id is already removed.
         """
         try:
             client = self._api.client_for(step.view.cluster_id, self._survey.listings)

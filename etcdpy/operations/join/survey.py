@@ -73,8 +73,7 @@ class Survey:
     async def look(self) -> Seen:
         """Query all known members and return the results."""
         has_listened = self._port.has_listened
-        # Repeat while new members are discovered. They have not been queried yet, and would appear to be
-        # down.
+        # Repeat until no new members are discovered. Members that were not queried would appear to be down.
         while True:
             asked = self._known
             seen = await self._ask_all(asked, has_listened)
@@ -119,7 +118,7 @@ class Survey:
         )
 
     async def _find_remote_url(self, voters: Iterable[MemberRecord]) -> str:
-        """Return a peer URL of a voter on another machine, if this member advertises a local one."""
+        """If this member advertises a local peer URL, return the peer URL of a voter on another machine."""
         if any(map(means_own_machine, valid_urls(self._applicant.peer_urls))):
             for url in valid_urls(text for one in voters for text in one.peer_urls):
                 if await is_elsewhere(url):

@@ -40,9 +40,9 @@ LISTEN_S = 1.0
 DIAL_AGE_S_MAX = 2.0
 # Maximum number of recorded dials. Each peer normally accounts for one.
 DIALS_MAX = 1024
-# Header of a report request: the percent-encoded client URLs of the sender, which has no data either.
+# Header that a member without data sends when it requests a report: its percent-encoded client URLs.
 EMPTY_URLS = "x-etcdpy-empty-urls"
-# How long an `EMPTY_URLS` header stays valid. Each survey resends it, but a silent member prolongs a survey.
+# How long an `EMPTY_URLS` header stays valid. Each survey resends it, but a hung member can delay a survey.
 EMPTY_AGE_S_MAX = 10.0
 
 
@@ -53,8 +53,8 @@ class WaitingPort:
         founding: the cluster that the member may bootstrap.
 
     Attributes:
-        earlier_call: the first dial from a member outside that cluster. It never expires, because a surviving
-            member stops dialling when it is restarted or forced, but still has the data.
+        earlier_call: the first dial from a member outside that cluster. It never expires: a surviving member
+            stops dialling after a restart or `--force-new-cluster`, but still has the data.
     """
 
     def __init__(

@@ -90,8 +90,8 @@ class Tracing:
     def start_call(self, call: Call) -> Call:
         """Return the call to pass to the router, wrapped in a `ServerCall` if it is sampled.
 
-        If the client sent a parent span, its sampling decision applies. OpenTelemetry's samplers are not
-        used, because they would cost as much as a Put.
+        If the client sent a parent span, the parent's sampling decision applies. OpenTelemetry's samplers are
+        not used, because running one takes as much CPU time as a Put.
         """
         context = NO_CONTEXT
         if "traceparent" in call.metadata:
@@ -159,7 +159,7 @@ class Tracing:
         return TracedCall(call, start_span(name, attributes))
 
     def _run(self, span: Span, function: Callable[..., None], *arguments: Any) -> None:
-        """Call a function with `span` as the current span, so that its proposals are attributed to it."""
+        """Call a function with `span` as the current span, so that proposals are attributed to `span`."""
         previous, self._current = self._current, span
         try:
             function(*arguments)

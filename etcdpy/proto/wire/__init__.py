@@ -1,4 +1,4 @@
-"""Protobuf by hand, for code where message objects are too slow or too strict.
+"""Custom protobuf codecs, for code where message objects are too slow or too strict.
 
     protobuf          the primitives: varints, wire types, tags and fields
     integers          big-endian integers
@@ -12,7 +12,7 @@
     key_values        encodes and reads stored key-values
     entry_head        reads the term and index of a stored Raft entry
 
-These codecs work on objects of a higher layer, so they stay beside them and use the primitives:
+The following codecs also use the primitives, but live in higher layers with the types that they encode:
 
     raft.codec, raft.fast_decoding      Raft's entries and messages
     storage.wal.record                  WAL records, with their frames and CRC chain

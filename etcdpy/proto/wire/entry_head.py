@@ -14,9 +14,9 @@ _TYPE_MAX: Final = 2
 def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
     """Return an entry's type, term, index and data length, or None if protobuf has to decode it.
 
-    A log can have a hundred thousand entries before the snapshot at which it is opened. Only their indexes
-    matter, but protobuf would decode them in full. This function handles only the form that etcd writes:
-    type, term, index and data in that order, omitting empty data and (since 3.7) the type of a normal entry.
+    A log may hold a hundred thousand entries that precede its snapshot. Only their indexes matter, but
+    protobuf would decode them in full. This function handles only the form that etcd writes: type, term,
+    index and data in that order, omitting empty data and (since 3.7) the type of a normal entry.
     """
     try:
         kind, offset = (body[1], 2) if body[0] == TAG_TYPE else (0, 0)

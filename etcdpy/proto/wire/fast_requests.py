@@ -168,7 +168,7 @@ def _decode_operation(data: bytes, start: int, end: int) -> Operation:
 
 
 def _decode_only_key(data: bytes, start: int, end: int) -> bytes:
-    """Return the key of a RangeRequest or DeleteRangeRequest, or b"" unless the key is its only field."""
+    """Return the key of a RangeRequest or DeleteRangeRequest, or b"" if the request has any other field."""
     key_start, key_end = _shortest_bounds(data, start + 1, end)
     return data[key_start:end] if data[start] == _BYTES_1 and key_end == end else b""
 

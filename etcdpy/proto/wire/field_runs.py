@@ -22,7 +22,7 @@ class FieldRun:
 
 
 def field_runs(data: bytes, start: int, end: int, bytes_max: int) -> Iterator[FieldRun]:
-    """Split one of our own responses into runs of at most `bytes_max`. Only a single field may exceed it."""
+    """Split one of our own responses into runs of up to `bytes_max`. A larger field gets its own run."""
     run: FieldRun | None = None
     while start < end:
         tag, content, after = read_field(data, start, end)

@@ -1,4 +1,4 @@
-"""Encodes and reads `mvccpb.KeyValue`, because message objects would cost more than the rest of a put.
+"""Encodes and reads `mvccpb.KeyValue` directly. Message objects would take longer than the rest of a put.
 
 The same bytes are stored, sent to clients and hashed by `HashKV`, so they must match exactly what every other
 member writes.
@@ -26,7 +26,7 @@ def encode_key_value(
 
 
 def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:
-    """Encode the KeyValue of a deletion: only the key for storage, plus `mod_revision` for watchers."""
+    """Encode the KeyValue for a deletion. Storage needs only the key; watchers also get `mod_revision`."""
     data = b"\n%b%b" % (encode_varint(len(key)), key)
     return data + b"\x18" + encode_varint(mod_revision) if mod_revision else data
 

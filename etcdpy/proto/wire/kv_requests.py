@@ -1,8 +1,8 @@
-"""The decoded form of Put, DeleteRange and Txn requests, which applying, permissions and the quota work on.
+"""Decoded Put, DeleteRange and Txn requests, as used by the applier and the permission and quota checks.
 
-Two decoders produce it. `fast_requests` reads the most frequent requests directly from their bytes. All other
-requests are parsed by protobuf or `lenient_decoder`, and converted here. Reading a protobuf field costs a
-function call, so the conversion reads each field once.
+Two decoders produce these types. `fast_requests` reads the most frequent requests directly from their bytes.
+All other requests are parsed by protobuf or `lenient_decoder`, and converted here. Reading a protobuf field
+costs a function call, so the conversion reads each field once.
 """
 
 from __future__ import annotations
@@ -94,12 +94,12 @@ class DecodedTxn:
         raise NotImplementedError
 
 
-# None is an empty RequestOp, which is invalid. The quota is checked before a request is validated.
+# None stands for an empty RequestOp. That is invalid, but the quota check runs before validation and sees it.
 Operation = DecodedPut | DecodedDelete | DecodedRange | DecodedTxn | None
 
 
 class ShortTxn(DecodedTxn):
-    """A Txn from the fast decoder. Each branch has at most one operation, on one key, and needs no list."""
+    """A Txn from the fast decoder. Each branch is at most one single-key operation, so no list is stored."""
 
     __slots__ = ("_compares", "failure", "success")
 
@@ -119,7 +119,7 @@ class ShortTxn(DecodedTxn):
 class MessageTxn(DecodedTxn):
     """A Txn whose parts are converted from its message on first use.
 
-    Converting all of it at once would block the event loop, and would recurse through thousands of levels.
+    Converting the whole Txn at once could block the event loop and recurse through thousands of levels.
     """
 
     __slots__ = ("_branches", "_compares", "_message")

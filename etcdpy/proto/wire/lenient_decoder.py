@@ -20,7 +20,7 @@ from etcdpy.proto.wire.protobuf import FIXED_SIZES, LENGTH_DELIMITED, VARINT, de
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-# Mutually recursive message types. Trying protobuf on them would reparse the rest of the request per level.
+# Mutually recursive types. Trying protobuf on them would reparse the rest of the request at every level.
 _NESTING: Final = (TxnRequest, RequestOp)
 
 

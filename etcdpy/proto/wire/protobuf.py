@@ -18,8 +18,8 @@ _PAIR: Final = 1 << _PAIR_BITS
 _PAIR_MASK: Final = _PAIR - 1
 _TWO_PAIRS: Final = _PAIR * _PAIR
 
-# Varint bytes indexed by their 7 bits: final bytes, and bytes with the continuation bit. Building the tables
-# below from these is four times faster, which shortens startup.
+# Single varint bytes, indexed by their 7 payload bits, without and with the continuation bit. Using them
+# makes the tables below four times faster to build, which shortens startup.
 _LAST: Final = [bytes((bits,)) for bits in range(128)]
 _CONTINUED: Final = [bytes((bits | 128,)) for bits in range(128)]
 
@@ -82,7 +82,7 @@ def decode_minimal(data: bytes, offset: int, is_signed: bool) -> tuple[int, int]
 
 
 def read_varint_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
-    """Read the varint field `tag`. Return its value and end, or an end past the data if it is absent."""
+    """Return the value and end offset of varint field `tag`. If it is absent, the offset is past the data."""
     size = len(data)
     if position < size and data[position] == tag:
         number = shift = 0
@@ -113,7 +113,7 @@ def field_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
 
 
 def read_field(data: bytes, offset: int, end: int) -> tuple[int, int, int]:
-    """Return the tag of any field at `offset`, and the start and end of its content. Group tags have none.
+    """Return the tag of the field at `offset`, and the start and end of its content (empty for group tags).
 
     Raises:
         ValueError, IndexError: the field is malformed or extends past `end`.

@@ -1,9 +1,9 @@
-"""Fast encoders for common responses that avoid protobuf objects.
+"""Fast encoders that build common responses without protobuf objects.
 
 Every etcd response begins with the field `header = 1`, and only the header depends on the member. A response
 is therefore a header from `HeaderEncoder` followed by a *body* with the other fields. Range bodies are built
-by concatenating the stored key-values, which are serialized `mvccpb.KeyValue` messages. Other bodies
-are messages serialized without a header.
+by concatenating the stored key-values, which are serialized `mvccpb.KeyValue` messages. Other bodies are
+messages serialized without a header.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ _CACHED_SIZE_MAX: Final = 1 << 14
 LIST_BYTES_MIN: Final = 1 << 16
 # Chunks below this size are cheaper to join than to queue as separate parts.
 JOINED_BYTES_MAX: Final = 1 << 18
-# From this size on, copying a key-value costs more than queueing it as a separate part.
+# At this size and above, copying a key-value costs more than queueing it as a separate part.
 PART_BYTES_MIN: Final = 1024
 
 
@@ -97,7 +97,7 @@ def encode_range(header: bytes, kvs: list[bytes], count: int, more: bool) -> byt
 
 @dataclass(frozen=True, slots=True)
 class EncodedList:
-    """A RangeResponse of many keys without its header, in parts with a total length of `size`."""
+    """A large RangeResponse without its header, split into parts whose total length is `size`."""
 
     parts: list[bytes]
     size: int
@@ -160,7 +160,7 @@ def encode_renewal(header: bytes, lease_id: int, ttl: int) -> bytes:
 
 
 def encode_operation_header(revision: int) -> bytes:
-    """Encode the header field of one operation's response in a Txn, which has only the revision."""
+    """Encode the header of one operation's response in a Txn. This header contains only the revision."""
     number = encode_varint(revision)
     return b"%b%b%b%b" % (_TAG_HEADER, encode_varint(1 + len(number)), _TAG_REVISION, number)
 

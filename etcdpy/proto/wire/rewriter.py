@@ -16,8 +16,8 @@ from etcdpy.proto.wire.protobuf import (
     read_field,
 )
 
-# Maximum fields in a request that protobuf rejects and that is rewritten in Python, at about a microsecond
-# per field. A Txn with 128 compares and 128 operations per branch has fewer than 5,000.
+# Maximum number of fields in a request that has to be rewritten. Rewriting in Python takes about a
+# microsecond per field. A Txn with 128 compares and 128 operations per branch has fewer than 5,000 fields.
 REWRITTEN_FIELDS_MAX: Final = 10_000
 # The maximum message nesting depth that protobuf accepts.
 _DEPTH_MAX: Final = 100
@@ -85,7 +85,7 @@ class Rewriter:
         return position
 
     def _read_field(self, position: int, end: int, number_max: int) -> tuple[int, int, int]:
-        """Call `read_field`, and check the field's number and the limit on fields."""
+        """Call `read_field`, then check the field number and the limit on the number of fields."""
         self._fields_left -= 1
         tag, start, position = read_field(self._data, position, end)
         if self._fields_left < 0 or not 0 < tag >> 3 <= number_max:

@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.format import BaseManifest, Mark, Period, SegmentHeader, Timeline
     from etcdpy.raft.messages import Entry
 
-# Age of an unarchived change, in upload intervals, at which a member takes over the upload. The values are
-# for a new leader (its predecessor may have been the uploader), any other leader, and the followers in id
-# order.
+# Age of an unarchived change, in upload intervals, at which a member takes over the upload. The three
+# constants apply to a new leader (whose predecessor may have been the uploader), to any other leader, and to
+# the followers in id order.
 NEW_LEADER_AGE = 0.2
 LEADER_AGE = 1.25
 MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
@@ -81,12 +81,12 @@ class Archiver:
         self._started_at = self._advanced_at = member.clock()
         self._retry_at = self._search_at = self._list_at = self._listed_at = self._uploaded_at = -math.inf
         self._looked_bytes = 0
-        self._lacking: tuple[int, float] | None = None  # index after which entries are missing; since when
+        self._lacking: tuple[int, float] | None = None  # (last index before the gap, time first seen)
         self._finishing: tuple[int, Callable[[], None]] | None = None
 
     @property
     def is_uploader(self) -> bool:
-        """Whether no other member has written a segment since this member's last attempt."""
+        """Whether no other member has written a segment since this member's last upload attempt."""
         return self._lifecycle.phase is Phase.UPLOADING
 
     def entries_applied(self) -> None:
@@ -129,7 +129,7 @@ class Archiver:
                 self._upkeep.tick(self.survey, self.backlog.last_index, self._audit.replaceable)
 
     def make_base(self, done: BaseCallback) -> None:
-        """Store a base with all acknowledged writes. Call `done` with its manifest or an error."""
+        """Store a base that includes all acknowledged writes. Call `done` with the manifest or an error."""
         self._upkeep.request(done)
         self._retry_at = self._list_at = -math.inf
 
@@ -148,7 +148,7 @@ class Archiver:
         return self.backlog.notes.settings.retention_s > self._member.config.backup_retention_s
 
     def finish(self, done: Callable[[], None]) -> None:
-        """Upload all changes so far. Call `done` on success or failure; a hung upload never calls it."""
+        """Upload all pending changes, then call `done`, even on failure. A hung upload never calls it."""
         self._lifecycle.guard(partial(self._finish, done))
         if self._lifecycle.error is not None:
             done()
@@ -216,8 +216,8 @@ class Archiver:
     def _base_at(self) -> float:
         """Return when this member next lists the archive in order to make a requested base or repair damage.
 
-        All members may detect damage at the same time. The uploader repairs it at once in `tick`; the other
-        members wait for staggered delays.
+        All members may detect damage at the same time. The uploader repairs it immediately in `tick`, and
+        each of the other members waits for a different delay.
         """
         if self._upkeep.is_making_base:
             return math.inf
@@ -330,7 +330,7 @@ class Archiver:
                 raise
 
     async def _look(self, *, lists: bool) -> Survey:
-        """Read what the other members have written, and check that the timeline still has this history."""
+        """Read what the other members have written, and check that the timeline still matches our history."""
         environment, now, before = self._environment, self._member.clock(), self.survey
         found = None
         if before is not None:
@@ -412,8 +412,8 @@ class Archiver:
         if not await self._timelines.is_own(Survey(before.timeline, end), before):
             self._leave_timeline(before.timeline)
             return
-        # The store may have kept another member's segment instead. Its times differ even if its entries are
-        # equal.
+        # The store may have kept another member's segment instead. That segment has different timestamps even
+        # if it has the same entries.
         is_own_work = header.last_index == marks[-1].index and header.marks[-1].time_ns == max(
             mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
         )
@@ -422,7 +422,7 @@ class Archiver:
             self._audit.add(damage)
 
     def _close_gap(self, survey: Survey, reason: str) -> None:
-        """Start a base that skips the entries this member lacks, unless another member uploads them first."""
+        """Start a base to skip over entries that this member lacks, unless a peer uploads them first."""
         member, index = self._member, survey.end.index
         if self._lacking is None or self._lacking[0] != index:
             self._lacking = index, member.clock()
@@ -452,8 +452,8 @@ def _write_segment(
     archive, previous = environment.archive, survey.end.header
     environment.check_room(environment.limits.segment_bytes)
     accounts_index = None if previous is None else previous.accounts_index
-    # An entry raises the revision by at most one, and logins and user changes do not raise it. If every entry
-    # has raised the revision, there is no need to search for either kind.
+    # An entry raises the revision by at most one, and logins and account changes do not raise it. So if every
+    # entry raised the revision, there are no logins or account changes to search for.
     if marks[-1].revision - survey.end.revision != len(entries):
         entries, accounts_index = without_logins(entries), last_account_change(entries) or accounts_index
     header = archive.write_segment(

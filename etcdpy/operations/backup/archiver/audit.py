@@ -20,7 +20,7 @@ RETRY_SHARE = 1 / 60
 
 
 class Audit:
-    """Runs one member's checks: when its timeline is found, then periodically, and after each repair.
+    """Checks the archive when the member finds its timeline, after each repair, and periodically.
 
     Attributes:
         damage: a damaged file that no base has replaced yet.
@@ -49,7 +49,7 @@ class Audit:
 
     @property
     def replaceable(self) -> Damage | None:
-        """The damage, or None if a new base did not replace the file (a stray file with a huge index)."""
+        """The damage, or None if a new base failed to repair it (as with a stray file with a huge index)."""
         return None if self._is_lasting else self.damage
 
     def tick(self, survey: Survey) -> None:

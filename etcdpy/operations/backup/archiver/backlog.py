@@ -1,8 +1,8 @@
 """The applied entries that are not known to be archived, with their revisions and times.
 
 The newest entries are in memory. Older ones are read from the write-ahead log, which retains its files for
-that purpose. A *mark* is the index, the revision and the time after a batch of entries. The log has only the
-index, so some marks are saved in `Notes`.
+that purpose. A *mark* records the index, revision and time after a batch of entries was applied. The log
+stores only the index, so some marks are saved in `Notes`.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ SHARED_BYTES_MAX = 256 << 10
 # A mark is persisted every `NOTE_S`, or every `NOTE_AGE_SHARE` of the backlog's age if that is longer.
 NOTE_S = 1.0
 NOTE_AGE_SHARE = 0.01
-# A segment must end at a mark. If the log has no mark within this many segment sizes, a base replaces those
-# entries.
+# A segment must end at a mark. If the log has no mark within this many times the segment size, a base is
+# uploaded instead of those entries.
 UNMARKED_SEGMENTS_MAX = 8
 
 # The index, the revision and the time after the member has applied a batch.
@@ -55,7 +55,7 @@ class NotReady(Exception):
 
 
 class _Batch:
-    """Entries with one mark. `since` is when the first was applied, or None if they had no effect."""
+    """Entries that share a mark. `since` is when the first was applied; None if they had no effect."""
 
     __slots__ = ("entries", "is_approximate", "revision", "since", "size_bytes", "time_ns")
 
@@ -108,7 +108,7 @@ class Backlog:
         self.is_catching_up = True
 
     def note_applied(self) -> None:
-        """Record that a batch was applied. Under load, several batches are copied together later."""
+        """Record that a batch was applied. Under load, copying it from the raft log is deferred."""
         member, now_ns = self._member, self._unix_ns()
         is_due = now_ns >= self._next_mark_ns
         if is_due and self._deferred and now_ns - self._deferred[-1][2] > PAUSE_NS:
@@ -128,7 +128,7 @@ class Backlog:
             self._add(*steps.pop(), earlier=steps)
 
     def _add(self, high: int, revision: int, time_ns: int, earlier: Sequence[_Step] = ()) -> None:
-        """Add the entries up to `high` under one mark. If they exceed a segment, split them at `earlier`."""
+        """Add the entries up to `high` under one mark; split them at `earlier` if they exceed a segment."""
         member, low = self._member, self.last_index + 1
         if high < low:
             return
@@ -205,7 +205,7 @@ class Backlog:
         return next(map(Anchor.of, requests), None)
 
     def time_ns_of(self, index: int) -> int:
-        """Return the earliest time at which an entry is known to have been applied."""
+        """Return the earliest time by which an entry is known to have been applied."""
         marks = (self._boundary, *(batch.mark for batch in self._batches))
         return next((mark.time_ns for mark in marks if mark.index >= index), self._unix_ns())
 
@@ -278,7 +278,7 @@ class Backlog:
 
     @property
     def _needs_note_for_size(self) -> bool:
-        """Whether a mark is due by size. Entries read from the log can be split only at persisted marks."""
+        """Whether enough data was added to persist a mark. Segments read from the log end at such marks."""
         return self.added_bytes - self._noted_bytes > self._environment.limits.segment_bytes // 2
 
     def _note_mark(self) -> None:

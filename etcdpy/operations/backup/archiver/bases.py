@@ -45,8 +45,8 @@ class _Copy(io.BytesIO):
 class _Upload:
     """Uploads a database, followed by its digest. The methods block.
 
-    Each call runs in its own thread. `close` therefore waits for a running call, and may run before a call
-    that was submitted earlier.
+    Each call runs in its own thread. `close` therefore waits for any running call to finish, and may run
+    before a call that was submitted earlier.
     """
 
     def __init__(self, begin: Callable[[], BaseWriter], check_room: Callable[[int], None]) -> None:
@@ -125,7 +125,7 @@ class Bases:
     async def make(
         self, survey: Survey, gap: Gap | None, damage: Damage | None, *, is_fresh: bool
     ) -> BaseManifest:
-        """Store a base: the startup copy if the timeline begins there, else the current state.
+        """Upload the current state as a base, or the startup copy if the timeline begins at its index.
 
         Args:
             is_fresh: commit an entry first, so that the base has all acknowledged writes and an unused index.
@@ -142,7 +142,7 @@ class Bases:
             state = self._copy[2]
         else:
             reader, state = await self._open()
-            # If a slow clock gave the base an earlier time, a restore would choose it for earlier moments.
+            # If a slow clock made the base look too old, a restore to an earlier time could choose it.
             state = replace(state, time_ns=max(state.time_ns, survey.newest_time_ns))
         upload_id = names.random_id(environment.platform.randrange(1 << 64))
         state = replace(state, gap=gap, damage=damage, retention_s=self._backlog.notes.retention_s)
@@ -205,7 +205,7 @@ class Bases:
             raise BackupError(f"cannot make a base: {error}") from error
 
     def _read_step(self) -> bool:
-        """Read one part of the requested piece, as a scheduler job. Return whether the piece needs more."""
+        """Read one part of the requested piece, as a scheduler job. Return whether there is more to read."""
         if self._piece is None or self._environment.member.is_stopped:
             return False
         (reader, parts, done), self._piece = self._piece, None

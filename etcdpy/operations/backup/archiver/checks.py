@@ -1,4 +1,4 @@
-"""Checks the files that a restore of the newest state needs. The methods block, and need no private key."""
+"""Checks the files needed to restore the newest state. The methods block, and need no private key."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class Checks:
         self._base: BaseManifest | None = None
         # The last entry whose segment header was checked, and the digest of the listing at that time.
         self._checked_index, self._listing_digest = 0, b""
-        # What the current pass still has to read: files of the base, then the log after `_read_index`.
-        # Its end is fixed when it begins, because the log may grow faster than the budget allows to read.
+        # What the current pass still has to read: files of the base, then the log after `_read_index`. The
+        # end of a pass is fixed at its start, because the log may grow faster than the read budget can cover.
         self._unread_files: deque[FileReading] = deque()
         self._read_index = self._pass_end = 0
         self.has_read_all = False

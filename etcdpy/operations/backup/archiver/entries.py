@@ -1,4 +1,4 @@
-"""Classifies raft entries for the archiver: logins, changes of users, and entries without an effect."""
+"""Classifies raft entries for the archiver: logins, account changes, and entries that have no effect."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def is_login(entry: Entry) -> bool:
 
 
 def has_no_effect(entry: Entry) -> bool:
-    """Return whether an entry had no effect, given that it did not change the revision.
+    """Return whether an entry had no effect. Call this only for entries that did not change the revision.
 
     Examples are the logins and health checks of an idle cluster.
     """

@@ -37,9 +37,9 @@ class ArchiverLimits:
         segment_bytes: a backlog of this size is uploaded immediately.
         memory_bytes_max: memory limit of the backlog. Older entries are re-read from the write-ahead log.
         notes_max: number of marks that survive a restart; enough for all files that the log retains.
-        log_bytes_min: minimum size of the log since the last base before its size triggers a new base.
+        log_bytes_min: the log written since the last base must exceed this size to trigger a new base.
         check_s: the interval between checks of the archive, and between comparisons of all timelines.
-        read_requests_max, read_bytes_max: the budget of one check for reading file contents.
+        read_requests_max, read_bytes_max: limits on how much file content one check reads.
     """
 
     segment_bytes: int = 4 * MIB
@@ -94,9 +94,9 @@ class Environment:
     async def wait(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> T:
         """Call `start` with a callback, and return the result or raise the error that the callback receives.
 
-        If the member has stopped, before or meanwhile, the task is cancelled: its state may be invalid.
+        If the member stops before or during the wait, the task is cancelled, as the state may be invalid.
         """
-        # A future would keep the error, whose traceback refers to the callback: a reference cycle.
+        # A future would create a reference cycle: it keeps the error, whose traceback refers to the callback.
         outcome: list[Any] = []
         ended = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""Tracks whether a member applies entries soon after their commit, so that their marks are exact."""
+"""Tracks whether a member applies entries soon after they are committed. Only then are its marks exact."""
 
 from __future__ import annotations
 
@@ -12,9 +12,8 @@ if TYPE_CHECKING:
 
 # If the process is paused for longer than this, marks are approximate until the member has caught up.
 PAUSE_S = 1.0
-# A partitioned or lagging member sees nothing to archive. It therefore confirms at this interval, with a
-# linearizable read, that it has all changes. After `UNCONFIRMED_S_MAX` without success, it reports a lagging
-# backup.
+# A partitioned or lagging member sees nothing to archive, so it makes a linearizable read at this interval to
+# confirm that it has all changes. If no read succeeds for `UNCONFIRMED_S_MAX`, it reports a lagging backup.
 CONFIRM_S = 10.0
 UNCONFIRMED_S_MAX = 30.0
 

@@ -1,4 +1,4 @@
-"""The states of an archiver, the transitions between them, and the asyncio tasks that end with it."""
+"""The archiver's states and transitions, and the asyncio tasks that are cancelled when it stops."""
 
 from __future__ import annotations
 

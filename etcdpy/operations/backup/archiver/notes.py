@@ -33,7 +33,7 @@ class Place(NamedTuple):
     archived_index: int
 
     def is_in(self, timeline: Timeline) -> bool:
-        """Return whether this place is in `timeline`. Also compares times, as release 0.1 reuses ids."""
+        """Return whether this place is in `timeline`. Compares creation times too: release 0.1 reuses ids."""
         return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
 
 
@@ -65,7 +65,7 @@ class Notes:
 
     @property
     def retention_s(self) -> int:
-        """The retention in use, in whole seconds that fit the archive's format."""
+        """The retention in use, rounded up to whole seconds and capped to fit the archive format."""
         return math.ceil(min(self.settings.retention_s, 1 << 62))
 
     def inherit_retention(self, retention_s: int) -> None:

@@ -117,7 +117,7 @@ class Reporter:
         )
 
     def base_seen(self, base: BaseManifest) -> None:
-        """Record the time of the damage that a base replaces, whichever member made the base."""
+        """If a base was made to repair damage, record its time, regardless of which member made it."""
         if base.damage is not None:
             self.damage_ns = max(self.damage_ns, base.time_ns)
 

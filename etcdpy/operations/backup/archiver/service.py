@@ -42,8 +42,8 @@ T = TypeVar("T")
 STOP_S = 2.0
 # How long a stopping member waits for an unfinished base to be removed, if the last upload did not hang.
 ABORT_S = 1.0
-# If the archive shares a volume with the member's data, it leaves this fraction of the volume free, up to 1
-# GiB. It also leaves space for the next write-ahead log file and for a copy of the database.
+# If the archive shares a volume with the member's data, the backup leaves this fraction of the volume free
+# (at most 1 GiB), plus space for the next write-ahead log file and for a copy of the database.
 FREE_SHARE = 0.25
 
 
@@ -109,7 +109,7 @@ def open_archive(config: Config) -> Archive:
 
 
 def directory_of(config: Config) -> Path | None:
-    """Return the directory of the archive, None for a remote one."""
+    """Return the directory of the archive, or None if the archive is remote."""
     location = parse_url(config.backup_url)
     return None if location.is_remote else Path(location.path).absolute()
 
@@ -130,7 +130,7 @@ def find_warnings(config: Config, archive: Archive) -> list[str]:
 
 
 class DaemonWorker:
-    """A `Worker` that runs each job in a daemon thread, so a hung job does not block the exit."""
+    """A `Worker` that runs each job in a daemon thread, so a hung job does not block process exit."""
 
     def __init__(self, loop: MemberLoop) -> None:
         self._loop = loop

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.format import Anchor, BaseManifest, SegmentHeader
 
-# With more new segments than this, one listing is faster than reading their headers in turn.
+# If there are more new segments than this, one listing is faster than reading their headers one by one.
 FOLLOWED_MAX = 16
 
 
@@ -88,7 +88,7 @@ class TimelineListing:
 
 
 def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -> TimelineListing:
-    """List the timelines. A listing may lag, so also read the `expected` ids and the claims directly."""
+    """List the timelines. Also read the claims and `expected` ids directly, as the listing may be stale."""
     found = {one: _read_timeline(archive, one) for one in sorted({*archive.timeline_ids(), *expected})}
 
     def is_free(timeline_id: str) -> bool:
@@ -139,10 +139,10 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
 
 
 def _read_timeline(archive: Archive, timeline_id: str, *, lists: bool = True) -> Timeline | bool:
-    """Return the timeline, or, if it is unreadable, whether its id is taken.
+    """Return the timeline. If it is unreadable, return whether its id is taken.
 
     Args:
-        lists: if `timeline.json` is missing, list the folder for other files.
+        lists: if `timeline.json` is missing, list the folder to look for other files.
     """
     try:
         return archive.read_timeline(timeline_id)
@@ -177,7 +177,7 @@ def _list(archive: Archive, known: Survey) -> Survey:
 
 
 def _newest_base(archive: Archive, timeline_id: str, known: BaseManifest | None) -> BaseManifest | None:
-    """Return the newest readable manifest. `known` is also tried, because the listing may lag."""
+    """Return the newest readable manifest. `known` is also tried, because the listing may be stale."""
     for index in sorted(
         {*archive.base_indexes(timeline_id), *([known.index] if known else [])}, reverse=True
     ):

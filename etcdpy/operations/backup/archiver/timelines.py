@@ -3,10 +3,10 @@
 The cluster id does not identify a history: a cluster restored with the same flags has the same id, and so
 does a copy of a data directory. The end of each timeline is therefore compared with the member's log.
 
-A new timeline has a random id. To ensure that a cluster creates only one, a member first creates a *claim*:
-an empty timeline under an id that all members derive from the listing. A member of release 0.1 creates its
-real timeline under that same id. It either wins the race, or finds a claim that it cannot compare with its
-log and waits for the real timeline.
+A new timeline has a random id. To ensure that a cluster creates only one timeline, a member first creates a
+*claim*: an empty timeline under an id that all members derive from the listing. A member running release 0.1
+creates its real timeline under that same id. If that member loses the race, it cannot compare the claim with
+its log, so it waits for the real timeline to appear.
 """
 
 from __future__ import annotations
@@ -36,15 +36,14 @@ FORCED = "--force-new-cluster"
 DIFFERENT = "the cluster's log does not continue an earlier timeline"
 RESTORED = "a restore"
 LOST = "the earlier timeline was missing or damaged"
-# A claim is kept this long after the timeline exists, to stop a member of release 0.1 with an outdated
-# listing.
+# A claim is kept this long after the timeline is created, to block a 0.1 member whose listing is stale.
 CLAIM_S = 3.0
 # How long a member waits for the timeline that another member has claimed. That member may have crashed.
 CLAIM_WAIT_S = 30.0
-# Number of upload intervals that a member waits for a peer to extend a timeline that it cannot compare with
-# its log.
+# If a member cannot compare a timeline with its own log, it waits this many upload intervals for a peer to
+# extend the timeline.
 UNCERTAIN_INTERVALS = 4
-# The wait may be longer by this factor while the timeline grows, because the peer may be uploading a backlog.
+# While the timeline is growing, wait up to this many times longer: the peer may be uploading a backlog.
 MOVING_FACTOR = 10
 
 
@@ -76,8 +75,7 @@ class Timelines:
         self._was_alone = len(member.state.membership.members) == 1
         self._is_forced = member.config.force_new_cluster
         self._is_probed = self._is_creating = False
-        # End indexes of the timelines that cannot be compared, when they last changed, and when the wait
-        # began.
+        # For timelines that cannot be compared: (end indexes, time they last changed, start of the wait).
         self._uncertain: tuple[list[int], float, float] | None = None
 
     async def find(self, known: Survey | None, start: End | None) -> Survey:
@@ -106,7 +104,7 @@ class Timelines:
         await self._environment.in_thread(_delete, self._environment.archive, claims)
 
     async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
-        """Return whether a timeline has this member's history; None if its log is too short to decide.
+        """Return whether a timeline has this member's history; None if the logs overlap too little to tell.
 
         Args:
             before: an earlier state of the timeline that is known to have this history.
@@ -151,7 +149,7 @@ class Timelines:
     async def _compare(
         self, timelines: list[Timeline], known: Survey | None
     ) -> tuple[Survey | None, list[int]]:
-        """Return the first timeline of this history, and the end indexes of undecided timelines."""
+        """Return the first timeline with this history, and the end indexes of any we cannot compare."""
         place = self._backlog.notes.place
         uncertain: list[int] = []
         for timeline in timelines:
@@ -178,8 +176,7 @@ class Timelines:
         """
         backlog = self._backlog
         if end.index > backlog.last_index:
-            # Archived entries are committed, so after a linearizable read this member has all of its
-            # cluster's.
+            # Archived entries are committed, so a linearizable read brings in all that this cluster archived.
             await self._environment.wait(self._catch_up)
             backlog.add_applied()
             if self._member.applied_index > backlog.last_index:
@@ -198,10 +195,10 @@ class Timelines:
         self._member.confirm_read(lambda error: done(None, None if error is None else NotReady()))
 
     def _is_left_by_force(self, timeline: Timeline) -> bool:
-        """Return whether `--force-new-cluster` forbids this member to continue a timeline.
+        """Return whether `--force-new-cluster` prevents this member from continuing a timeline.
 
-        The members that the flag has removed may still write to the timeline. A timeline created because of
-        the flag is allowed, since the flag is often still set at later starts.
+        The members that the flag removed may still write to the timeline. A timeline that was created because
+        of the flag is allowed, since the flag is often left set on later restarts.
         """
         is_new = timeline == self.created or (self._was_alone and timeline.reason == FORCED)
         return self._is_forced and not is_new
@@ -268,7 +265,7 @@ class Timelines:
         await environment.in_thread(environment.archive.create_timeline, timeline)
 
     async def _inherit_retention(self, timelines: list[Timeline]) -> None:
-        """Adopt the retention of the archive's latest timeline, which the new one succeeds."""
+        """Adopt the retention of the archive's latest timeline for the new timeline."""
         if timelines and not self._member.config.is_set("backup-retention"):
             latest = Survey.of_new(max(timelines, key=lambda one: one.created_ns))
             if (found := await self._look(latest)) is not None:

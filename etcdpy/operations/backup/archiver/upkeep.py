@@ -33,7 +33,7 @@ BASE_PAUSE = 12
 RETRY_S_MAX = 300.0
 # Maximum number of requests that wait for the next base. Their callers may have disconnected.
 REQUESTS_MAX = 64
-# If the wall clock jumps ahead by more than `JUMP_S_MAX`, pruning ignores that for `JUMP_IGNORED_S`.
+# If the wall clock jumps ahead by more than `JUMP_S_MAX`, pruning ignores the jump for `JUMP_IGNORED_S`.
 JUMP_S_MAX = 60
 JUMP_IGNORED_S = 24 * 3600.0
 
@@ -66,7 +66,7 @@ class Upkeep:
         self._retry_at = self._next_base_at = self._prune_at = -math.inf
         self._retry_s = 0.0
         self._needs_new_index = False  # a damaged manifest may occupy the name of the last attempt
-        self._pruned_base = ""  # name of the newest base, if pruning is finished until the next base
+        self._pruned_base = ""  # name of the newest base, if nothing can be pruned until the next base
         # Totals over the segments that this member has seen, for the average size of an entry.
         self._entries = self._entry_bytes = 0
         self._other_settings_index = 0
@@ -100,7 +100,7 @@ class Upkeep:
             self._lifecycle.start("prune", self._prune(base))
 
     def close_gap(self, survey: Survey, gap: Gap) -> bool:
-        """Start a base that closes a gap. Return False if it has to wait."""
+        """Start a base that closes a gap. Return False if no base can be started yet."""
         if not self._may_start_base:
             return False
         self.is_closing_gap = True
@@ -108,7 +108,7 @@ class Upkeep:
         return True
 
     def repair(self, survey: Survey, damage: Damage) -> None:
-        """Start a base that replaces a damaged file, unless it has to wait."""
+        """Start a base that replaces a damaged file. Do nothing if no base can be started yet."""
         if self._may_start_base:
             self._lifecycle.start("base", self._make_base(survey, "a damaged file", damage=damage))
 
@@ -195,7 +195,7 @@ class Upkeep:
             done(base)
 
     def _trusted_ns(self) -> int:
-        """Return the wall-clock time for pruning. Ignore a forward jump for a day: it ages all files."""
+        """Return the time for pruning. Forward clock jumps make files look old, so ignore them for a day."""
         now_ns, now = self._environment.platform.unix_ns(), self._member.clock()
         expected_ns = self._agreed[0] + int((now - self._agreed[1]) * NS_PER_S)
         if now_ns - expected_ns > JUMP_S_MAX * NS_PER_S and now - self._jumped_at < JUMP_IGNORED_S:

@@ -23,8 +23,8 @@ class WallClock:
         self._platform = platform
         self.uncertain_times: tuple[Period, ...] = ()
         self._unix_ns, self._clock_ns = platform.unix_ns(), int(platform.boot_clock() * NS_PER_S)
-        # A clock that is ahead has been ahead since startup, or since one of these forward jumps: (time,
-        # size).
+        # Forward jumps, as (time, size). A clock that is ahead has been so since startup or one of these
+        # jumps.
         self._started_ns = self._unix_ns
         self._jumps: list[tuple[int, int]] = []
 

@@ -1,4 +1,4 @@
-// Calls the JSON gateway of the member, with the rights of the person who is signed in.
+// Calls the member's JSON gateway with the permissions of the signed-in user.
 //
 // The token is kept in memory only: it is gone when the page is reloaded.
 
@@ -8,10 +8,10 @@ const DEADLINE_EXCEEDED = 4;
 const PERMISSION_DENIED = 7;
 const UNAVAILABLE = 14;
 const UNAUTHENTICATED = 16;
-// Responses with another code that mean: there is no token, or it is a signed token from before a change of users.
+// These errors have other codes, but also need a sign-in: the token is missing, or was signed before users changed.
 const SIGN_IN_MESSAGES = ["etcdserver: user name is empty", "etcdserver: revision of auth store is old"];
 
-/** Browsers allow 6 connections to a server. Views that read many things at once leave some to other calls. */
+/** Browsers allow 6 connections per server. Views that read in bulk must leave some free for other calls. */
 export const READS_MAX = 4;
 
 let token = null;
@@ -34,12 +34,12 @@ class CallError extends Error {
   }
 }
 
-/** Return whether an error ends by itself: the member restarts, or the cluster has no leader. */
+/** Return whether an error is transient: the member is restarting, or the cluster has no leader. */
 export function isTemporary(error) {
   return error instanceof TypeError || [DEADLINE_EXCEEDED, UNAVAILABLE].includes(error.code);
 }
 
-/** Set the function that asks for name and password. It resolves to whether the person has signed in. */
+/** Set the function that prompts for a name and password. It resolves to whether the user signed in. */
 export function onSignInNeeded(handler) {
   requestSignIn = handler;
 }
@@ -47,13 +47,13 @@ export function onSignInNeeded(handler) {
 /**
  * Call a method of the gateway, for example `kv/range`, and return its response.
  *
- * `timeoutMs` needs a signal. It does not include the time in which the person signs in.
+ * `timeoutMs` requires `signal`. Time that the user spends signing in does not count towards the timeout.
  */
 export async function call(method, request = {}, signal = undefined, timeoutMs = 0) {
   return post(`/v3/${method}`, request, {signal, timeoutMs}, (response) => response.json());
 }
 
-/** Call a method of the gateway on another member. `durationMs` is the time between the two members. */
+/** Call a gateway method on another member. `durationMs` is the round-trip time between the two members. */
 export async function callMember(memberId, method, request = {}, signal = undefined, timeoutMs = 0) {
   return post(`members/${memberId}/${method}`, request, {signal, timeoutMs}, async (response) => ({
     response: await response.json(),
@@ -61,14 +61,14 @@ export async function callMember(memberId, method, request = {}, signal = undefi
   }));
 }
 
-/** Call a method of the console's own server part. */
+/** Call a method of the console's own server-side API. */
 export async function callConsole(method, request = {}, signal = undefined, timeoutMs = 0) {
   return post(method, request, {signal, timeoutMs}, (response) => response.json());
 }
 
 /** Call a method of the gateway that returns a stream, and yield its messages. */
 export async function* stream(method, request, signal) {
-  // The first message is part of the call: it may say that the person has to sign in.
+  // Read the first message as part of the call, because it may say that the user has to sign in.
   const {first, messages} = await post(`/v3/${method}`, request, {signal}, async (response) => {
     const messages = readMessages(response.body);
     return {first: await messages.next(), messages};
@@ -106,7 +106,7 @@ async function* readMessages(body) {
   }
 }
 
-/** Return the error of a watch that was not created. Its reason contains the code's name and the message. */
+/** Return the error for a rejected watch. The cancel reason contains the status code's name and the message. */
 function watchError(reason) {
   const [, code, message] = /^rpc error: code = (\w+) desc = (.*)$/s.exec(reason) ?? [null, "", reason];
   return new CallError({PermissionDenied: PERMISSION_DENIED, Unauthenticated: UNAUTHENTICATED}[code] ?? 0, message);
@@ -134,7 +134,7 @@ async function post(path, request, {signal, timeoutMs = 0}, read) {
         throw error;
       }
       // The member has refused the call before executing it, so it may be repeated.
-      // Another call may have led to a new token meanwhile.
+      // Another call may have obtained a new token in the meantime.
       if (token === usedToken && !(await requestSignIn())) {
         throw new CallError(UNAUTHENTICATED, "You are not signed in.");
       }
@@ -148,7 +148,7 @@ async function send(path, request, signal) {
     method: "POST",
     headers: {
       "Content-Type": "application/json",
-      // The browser may repeat the request when its connection ends. The member accepts each id once.
+      // The browser may resend the request if the connection drops. The member accepts each id only once.
       "X-Console-Request": crypto.getRandomValues(new Uint32Array(4)).join("-"),
       ...(token === null ? {} : {Authorization: token}),
     },

@@ -1,11 +1,11 @@
 // Keys and values are byte strings: strings in which each character is one byte.
 //
-// etcd's keys need not be valid UTF-8, and its order is that of the bytes. JavaScript compares and slices byte
+// etcd keys need not be valid UTF-8, and etcd sorts them bytewise. JavaScript compares and slices byte
 // strings in the same way.
 
 const decoder = new TextDecoder("utf-8", {fatal: true, ignoreBOM: true});
 const encoder = new TextEncoder();
-// Control characters, and those that change the direction of text or are invisible.
+// Control characters, invisible characters, and characters that change the text direction.
 const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 const PIECE = 8192;
 
@@ -27,7 +27,7 @@ export function toArray(bytes) {
   return array;
 }
 
-/** Decode base64 to a Uint8Array. Older browsers take four times as long. */
+/** Decode base64 to a Uint8Array. The fallback for older browsers is four times slower. */
 export function fromBase64(text) {
   return Uint8Array.fromBase64 ? Uint8Array.fromBase64(text) : toArray(atob(text));
 }
@@ -51,13 +51,13 @@ export function isReadable(text) {
   return !/[^\P{Cc}\n\t]/u.test(text);
 }
 
-/** Decode UTF-8. Return null if the bytes are not valid, or if people could not read the text. */
+/** Decode UTF-8. Return null if the bytes are invalid or the text is not human-readable. */
 export function toReadableText(bytes) {
   const text = toText(bytes);
   return text !== null && isReadable(text) ? text : null;
 }
 
-/** Decode UTF-8 as text files have it: with any line ends, form feeds and colour codes. Return null for other bytes. */
+/** Decode a UTF-8 text file, allowing any line endings, form feeds and colour codes. Return null for other data. */
 export function toEditableText(bytes) {
   const text = toText(bytes);
   return text !== null && isReadable(text.replace(/[\r\f\v\x1a\x1b]/g, "")) ? text : null;
@@ -83,7 +83,7 @@ export function keyLabel(key) {
   return text.replace(HIDDEN, (character) => fromText(character).replace(/[^]/g, escapeByte));
 }
 
-/** Return the key that a person has typed. It may contain bytes like `\x00`. */
+/** Parse a key typed by the user. It may contain escapes such as `\x00`. */
 export function fromLabel(label) {
   return fromText(label).replace(/\\x([0-9A-Fa-f]{2})/g, (_, digits) => fromHex(digits));
 }

@@ -5,8 +5,8 @@ import {button, element, field} from "./dom.js";
 /**
  * Show a dialog with a form and return its result.
  *
- * `submit` receives the form's fields by name. Its result closes the dialog. If it throws, the dialog shows the
- * message and stays open. Returns undefined if the person cancels.
+ * `submit` receives the form's fields by name. The dialog closes when it returns. If it throws, the dialog shows the
+ * message and stays open. Returns undefined if the user cancels.
  */
 export function openDialog({title, content, submitLabel, submit, isDangerous = false, isWide = false}) {
   return new Promise((resolve) => {
@@ -47,7 +47,7 @@ export function openDialog({title, content, submitLabel, submit, isDangerous = f
 /**
  * Ask for a confirmation, then run an action. Returns whether it was run.
  *
- * `typed` is a text that the person has to type first.
+ * `typed` is text that the user must type in order to confirm.
  */
 export async function confirmAction({title, message, label, action, typed = null}) {
   const done = await openDialog({

@@ -80,7 +80,7 @@ export function counted(number, noun) {
   return `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 }
 
-/** Return whether the person has switched on changes. */
+/** Return whether edit mode is on. */
 export function isEditing() {
   return document.body.classList.contains("editing");
 }

@@ -21,7 +21,7 @@ export function parseLocation(defaultView) {
   return {name: path || defaultView, parameters: Object.fromEntries(pairs)};
 }
 
-/** Go to a view. The address of the current view shows it again. */
+/** Go to a view. Navigating to the current address shows the view again. */
 export function navigate(view, parameters = {}) {
   const address = link(view, parameters);
   if (address === window.location.hash) {

@@ -20,8 +20,8 @@ const editMode = document.getElementById("edit-mode");
 /**
  * The view that is shown now.
  *
- * A view module exports `show(container, parameters, signal)`. The signal is aborted when the person leaves the
- * view. `show` may return a function, which is called with the new parameters when only they have changed.
+ * A view module exports `show(container, parameters, signal)`. The signal is aborted when the user leaves the
+ * view. `show` may return a function, which receives the new parameters whenever they change within the same view.
  */
 let current = {name: "", leaving: new AbortController(), update: null};
 
@@ -60,7 +60,7 @@ async function showLocation() {
   }
 }
 
-/** Show the view from its beginning. */
+/** Reload the current view from scratch. */
 function reopenView() {
   current.name = "";
   showLocation();

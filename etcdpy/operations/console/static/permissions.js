@@ -1,4 +1,4 @@
-// Permissions of roles. Each allows to read or write a key or a range of keys.
+// Role permissions. Each one grants read or write access to a key or a range of keys.
 
 import {call} from "./api.js";
 import {keyLabel, prefixEnd} from "./bytes.js";
@@ -17,7 +17,7 @@ export async function readUser(name, signal) {
 /** Return the permissions of a role, with byte strings as keys. */
 export async function readRole(role, signal) {
   if (role === "root") {
-    // Users may have this role although it was never added.
+    // Users may have this role even if it was never created.
     return [{access: "READWRITE", key: "\0", rangeEnd: "\0"}];
   }
   const {perm = []} = await call("auth/role/get", {role}, signal);
@@ -47,14 +47,14 @@ export function describePermission(permission) {
 }
 
 /**
- * Return links to the keys that the person may read. They are shown where a call for other keys was refused.
+ * Return links to the keys that the user may read. They are shown when access to other keys is denied.
  *
  * `view` is "keys", or another view with the parameter `prefix`.
  */
 export function readableKeys(view, signal) {
   const container = element("div", {class: "hint"});
   fillReadableKeys(container, view, signal).catch(() => {
-    // The refused call has its own message.
+    // Ignore the error: the denied call already shows its own message.
   });
   return container;
 }

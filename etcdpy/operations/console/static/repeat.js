@@ -1,9 +1,9 @@
 // Repeats a request, for views that show the current state.
 
 /**
- * Call `refresh` again and again, with a pause between the end of a call and the next, while the page is visible.
+ * Call `refresh` repeatedly while the page is visible, pausing after each call.
  *
- * Ends when the signal is aborted or a call throws, which rejects `ended`. `now()` ends the current pause.
+ * Stops when the signal is aborted or a call throws. An exception rejects `ended`. `now()` ends the current pause.
  */
 export function repeat(refresh, pauseMs, signal) {
   let endPause = () => {};

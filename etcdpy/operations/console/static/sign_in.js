@@ -1,10 +1,10 @@
-// Who is signed in: the dialog for name and password, and the button in the header.
+// Signing in: the dialog for the name and password, and the button in the header.
 
 import {onSignInNeeded, signIn, signOut} from "./api.js";
 import {openDialog} from "./dialog.js";
 import {button, element, field} from "./dom.js";
 
-// The start of a message that does not say what to do.
+// The start of an error message that needs added advice, because it does not tell the user what to do.
 const COMMON_NAME_REFUSED = "CommonName of client";
 const COMMON_NAME_ADVICE =
   "Your browser has sent a client certificate with a common name. While authentication is enabled, the console needs a " +
@@ -16,11 +16,11 @@ let userName = "";
 let reopenView = () => {};
 // The open dialog. All calls that need a user wait for it.
 let pending = null;
-// Whether the person has cancelled the dialog. It then opens only when they ask for it: a view that refreshes itself
-// would open it again and again.
+// Whether the user has cancelled the dialog. If so, it opens only on request, because a view that refreshes itself
+// would otherwise keep reopening it.
 let isDeclined = false;
 
-/** Connect the button and the dialog. `reopen` shows the view from its beginning, for another user. */
+/** Set up the button and the dialog. `reopen` reloads the view after the user changes. */
 export function startSignIn(reopen) {
   reopenView = reopen;
   onSignInNeeded(signInAgain);
@@ -34,18 +34,18 @@ export function startSignIn(reopen) {
   });
 }
 
-/** Return the name of the person who is signed in, "" if nobody is. */
+/** Return the name of the signed-in user, or "" if nobody is signed in. */
 export function currentUser() {
   return userName;
 }
 
-/** Sign out without showing the view again. */
+/** Sign out without reloading the view. */
 export function forgetUser() {
   signOut();
   setUser("", false);
 }
 
-/** Return an error message with buttons that may help. `retry` repeats what has failed. */
+/** Return an error message with buttons that may help. `retry` repeats the failed action. */
 export function errorView(error, retry) {
   const signInLabel = userName ? "Sign in as somebody else" : "Sign in";
   return element(
@@ -62,7 +62,7 @@ export function errorView(error, retry) {
   );
 }
 
-/** Ask for another user because a call was refused. Return whether the person has signed in. */
+/** Prompt for different credentials after a call was denied. Return whether the user signed in. */
 async function signInAgain() {
   if (isDeclined) {
     return false;

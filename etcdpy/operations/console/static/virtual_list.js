@@ -1,6 +1,6 @@
-// A list that only has elements for the rows in view, so that hundreds of thousands of rows stay fluid.
+// A list that creates elements only for visible rows, so that hundreds of thousands of rows scroll smoothly.
 //
-// The list itself has the focus. `aria-activedescendant` names the active row, which the arrow keys move.
+// The list itself has the focus. `aria-activedescendant` identifies the active row; the arrow keys change it.
 
 import {element} from "./dom.js";
 
@@ -105,7 +105,7 @@ export class VirtualList {
   }
 
   #handleClick(event) {
-    // Rows can be replaced between press and release of the button. Then the click is not in a row.
+    // If a row is replaced between mouse down and mouse up, the click's target is not inside any row.
     const row = event.target.closest("[data-index]");
     const top = this.rows.getBoundingClientRect().top;
     const index = row ? Number(row.dataset.index) : Math.floor((event.clientY - top) / this.rowHeight);

@@ -1,6 +1,6 @@
 """Turns observations into a report. Each rule is a pure function that yields findings and skipped checks.
 
-To add a rule, put it into `RULES`, and give its code a page in `doctor/pages.py` and a row in the manual.
+To add a rule, list it in `RULES`, add its finding code to `doctor/pages.py`, and add a row to the manual.
 """
 
 from __future__ import annotations

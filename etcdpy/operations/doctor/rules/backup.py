@@ -14,15 +14,15 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.doctor.observations import Backup, Observations, SeenMember
 
-# The threshold of the alert EtcdBackupLags. By then another member has replaced a failed uploader.
+# The threshold of the EtcdBackupLags alert. Another member takes over from a failed uploader sooner.
 UNARCHIVED_AGE_S_MAX: Final = 60
 # With a long --backup-interval, the threshold is this many intervals, as for the log line `backup is behind`.
 UNARCHIVED_INTERVALS_MAX: Final = 3
 # How long gaps and lost files are reported. They cannot be repaired, so the finding has to expire.
 GAP_REPORTED_S: Final = 24 * 3600
-# The threshold of the alert EtcdBackupNotPruned. Pruning runs hourly, and may fail during a short outage.
+# The threshold of the EtcdBackupNotPruned alert. Pruning runs hourly, and may fail during a short outage.
 PRUNING_FAILURES_MAX: Final = 2
-# The threshold of the alert EtcdBackupFails. Members check the archive hourly.
+# The threshold of the EtcdBackupFails alert. Members check the archive hourly.
 UNCHECKED_S_MAX: Final = 3 * 3600
 _UP_TO_DATE: Final = (MemberState.WORKS, MemberState.UNREACHABLE)
 # For each backup flag that has gone missing: the consequence, and how to confirm that this is intended.
@@ -37,9 +37,9 @@ LOST_FLAGS: Final = {
 
 
 def is_backup_learner(member: SeenMember, seen: Observations) -> bool:
-    """Return whether a member is a learner that runs the backup while no voter does.
+    """Return whether a member is a learner that runs the backup, in a cluster where no voter runs it.
 
-    If its metrics are missing, a name that contains "backup" is taken as evidence.
+    If the learner's metrics are missing, it counts if its name contains "backup".
     """
     if not member.is_learner or any(one.backup for one in seen.members if not one.is_learner):
         return False
@@ -193,7 +193,7 @@ def _age_limit_s(member: SeenMember) -> float:
 
 
 def _current_backups(seen: Observations) -> list[tuple[SeenMember, Backup]]:
-    """Return the members with a backup that are up to date. A lagging member would report no backlog."""
+    """Return the up-to-date members that run a backup. A lagging member would wrongly report no backlog."""
     return [
         (member, member.backup)
         for member in seen.members

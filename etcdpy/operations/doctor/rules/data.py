@@ -27,16 +27,16 @@ _REPLACE: Final = (
     "member with the higher revision has the writes. Move the leadership to a correct member. Then, one at a "
     "time, stop each wrong one, move its data directory away, and start it with --join."
 )
-# Minimum sizes at which free pages and history are reported. A tenth of the quota applies if that is smaller.
+# Free pages and history are reported once they reach these sizes, or a tenth of the quota if that is less.
 FREE_BYTES_MIN: Final = 32 << 20
 HISTORY_BYTES_MIN: Final = 64 << 20
-# Old revisions at which to warn: if the store was never compacted, and if it was not compacted for a day.
+# Warn at this many old revisions if the store has never been compacted, or not for a day, respectively.
 UNCOMPACTED_REVISIONS: Final = 10_000
 STALE_REVISIONS: Final = 1_000_000
 
 
 def check_alarms(seen: Observations) -> Iterator[Finding]:
-    """Report the alarms listed in the members' statuses. The Alarm RPC would write to the raft log."""
+    """Report the alarms in the members' statuses. The Alarm RPC is avoided: it writes to the raft log."""
     labels = {member.id: member.label for member in seen.members}
     errors = [error for member in seen.members if member.status for error in member.status.errors]
     for number, kind in sorted({found for error in errors for found in _ALARM.findall(error)}):
@@ -143,7 +143,7 @@ def _least_bytes(member: SeenMember, usual: int) -> int:
 
 
 def check_history(seen: Observations) -> Iterator[Finding]:
-    """Report a large uncompacted history. Flags alone do not show this: Kubernetes compacts as a client."""
+    """Report a large uncompacted history. Flags cannot show this, as clients like Kubernetes also compact."""
     retentions = [
         one.metrics.flags.get("auto-compaction-retention", "") for one in seen.members if one.metrics
     ]

@@ -107,7 +107,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 
 def check_identities(seen: Observations) -> Iterator[Finding]:
-    """Report two processes with one member id, and endpoints whose member the cluster does not list."""
+    """Report two processes that share a member id, and endpoints that are not in the member list."""
     contacts, sides = own_contacts(seen), find_sides(seen)
     for one, other in combinations(contacts, 2):
         if one.member_id == other.member_id and _are_two_processes(one, other):

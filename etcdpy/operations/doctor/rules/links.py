@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 PEER_NETWORK: Final = "the network, the firewall and the certificates between the peer ports"
-# The failures that nine members survive. This limit bounds the number of combinations to try.
+# A nine-member cluster survives this many failures. The limit bounds the number of combinations to try.
 FAILURES_MAX: Final = 4
 
 
@@ -53,7 +53,7 @@ def failures_survived(
 
     Args:
         voters: the voters that can be part of a quorum.
-        full: the voters with a full volume. They do not help the quorum, but can stop all writes.
+        full: the voters whose volume is full. They do not count towards the quorum, but can stop all writes.
     """
     links = {(one.id, other.id): is_linked(one, other) for one, other in combinations(voters, 2)}
 
@@ -79,9 +79,9 @@ def failures_survived(
 
 
 def _raises_alarm(full: SeenMember, running: Sequence[SeenMember], majority: int) -> bool:
-    """Return whether a member with a full volume raises NOSPACE because the quorum seems to need it.
+    """Return whether a member with a full volume raises NOSPACE because the quorum seems to depend on it.
 
-    The member decides by its own connections, so it does that even if the running voters have a quorum.
+    The member sees only its own connections, so it may raise the alarm even if the others have a quorum.
     """
     others = sum(bool(dials(full, one)) and can_replace_full_member(one) for one in running)
     return others < majority and any(is_linked(full, one) for one in running)

@@ -129,7 +129,7 @@ def _is_peer_host(url: str, member: SeenMember) -> bool:
 
 
 def check_learners(seen: Observations) -> Iterator[Finding]:
-    """Report each learner except a backup learner: learners should be promoted once they catch up."""
+    """Report learners, which should be promoted once they catch up. A backup learner is exempt."""
     for member in seen.members:
         if not member.is_learner or is_backup_learner(member, seen):
             continue

@@ -32,7 +32,7 @@ class MemberState(Enum):
     CUT_OFF = auto()
     """The member responds to clients, but is not part of a quorum."""
     WAITING = auto()
-    """The process runs but serves no clients, because it is waiting to join or for a quorum."""
+    """The process is running but serves no clients: it is waiting to join, or waiting for a quorum."""
     STRAY = auto()
     """The member runs in a different cluster, or under a different leader."""
     DOWN = auto()
@@ -98,7 +98,7 @@ def _can_stand_in(member: SeenMember, leader_id: int, seen: Observations) -> boo
     if has_full_volume(member) or state not in (*_WORKING, MemberState.CUT_OFF):
         return False
     if state is MemberState.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
-        # Unless a broken link to the leader explains the failed read, it would fail under a new leader too.
+        # The read would also fail under a new leader, unless a broken link to this leader is the cause.
         return any(one.id == leader_id and is_linked(member, one) is False for one in seen.members)
     return True
 
@@ -106,8 +106,8 @@ def _can_stand_in(member: SeenMember, leader_id: int, seen: Observations) -> boo
 def find_sides(seen: Observations) -> list[list[Contact]]:
     """Group the contacts that accept writes by leader and term. The group that lists `seen.members` is first.
 
-    A contact whose leader changed during the examination counts only if another group's member list omits it,
-    which proves a split.
+    A contact whose leader changed during the examination is included only if it is missing from another
+    group's member list, because that proves a split.
     """
     contacts = own_contacts(seen)
     confirmed = [one for one in contacts if one.is_confirmed]
@@ -125,7 +125,7 @@ def find_sides(seen: Observations) -> list[list[Contact]]:
 
 
 def _has_left(contact: Contact, confirmed: list[Contact]) -> bool:
-    """Return whether a member leads as the only voter in its own list, while other members have a quorum."""
+    """Return whether a member considers itself leader and sole voter, while other members have a quorum."""
     own_id, voters = contact.member_id, [one.ID for one in contact.listed if not one.isLearner]
     leads_alone = voters == [own_id] and contact.view.leader_id == own_id
     return leads_alone and any(_omits(contact, one) and one.view.leader_id != own_id for one in confirmed)
@@ -143,7 +143,7 @@ def own_contacts(seen: Observations) -> list[Contact]:
 
 
 def other_cluster_of(member: SeenMember, seen: Observations) -> int:
-    """Return the id of a different cluster that responds at a disconnected member's URLs, or 0."""
+    """If another cluster responds at a disconnected member's URLs, return its id; otherwise return 0."""
     if _is_dialled(member, seen):
         return 0
     at_peer_url = member.peer_answer.cluster_id if member.peer_answer else 0
@@ -203,5 +203,5 @@ def _is_dialled(member: SeenMember, seen: Observations) -> bool:
 
 
 def entries_behind(member: SeenMember, seen: Observations) -> int:
-    """Return how many entries were committed before the examination but are not applied by a member."""
+    """Return how many entries that were committed before the examination a member has yet to apply."""
     return 0 if member.status is None else max(seen.committed_before - member.status.raftAppliedIndex, 0)

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.doctor.observations import Durations, Metrics, Observations, SeenMember
 
 # A disk is slow if 50 % of its operations exceed the first limit, or 1 % exceed the second. The limits are
-# bucket bounds of etcd's histograms. Minimum counts apply because every disk has a few slow operations.
+# bucket bounds in etcd's histograms. A minimum count is also required, as any disk is slow now and then.
 LOG_SYNC_LIMITS_S: Final = (0.016, 0.128)
 COMMIT_LIMITS_S: Final = (0.128, 0.512)
 SLOW_SHARES: Final = (0.5, 0.01)
@@ -41,7 +41,7 @@ def check_metrics(seen: Observations) -> Iterator[Unchecked]:
 
 
 def check_disks(seen: Observations) -> Iterator[Finding]:
-    """Report slow WAL fsyncs, or otherwise slow backend commits."""
+    """Report slow WAL fsyncs. If those are fast, report slow backend commits."""
     for member in seen.members:
         if (metrics := member.metrics) is None:
             continue
@@ -115,7 +115,7 @@ def check_elections(seen: Observations) -> Iterator[Finding]:
 
 
 def check_clocks(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report clock drift between members, or otherwise between the members and this machine."""
+    """Report clock drift between members or, if they agree, between the members and this machine."""
     clocks: list[tuple[float, float, SeenMember]] = []
     for member in seen.members:
         if member.contact is not None and (clock := member.contact.clock) is not None:

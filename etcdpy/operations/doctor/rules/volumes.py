@@ -36,15 +36,15 @@ def has_full_volume(member: SeenMember) -> bool:
 
 
 def can_replace_full_member(member: SeenMember) -> bool:
-    """Return whether a member has enough space that a peer with a full volume relies on it for the quorum."""
+    """Return whether a member has enough space to stand in for a peer with a full volume in the quorum."""
     return _writable_bytes(member) >= PEER_BYTES_MIN
 
 
 def _writable_bytes(member: SeenMember) -> float:
     """Return how many bytes of requests still fit on the member's volumes; infinite if it reports nothing.
 
-    Free space gives only an upper bound. The member also knows when its log needs the next segment, and how
-    much space its history must leave for a defragmentation.
+    Free space gives only an upper bound. The member's own figure also accounts for the next log segment, and
+    for the space that must stay free for a defragmentation.
     """
     if (metrics := member.metrics) is None:
         return math.inf

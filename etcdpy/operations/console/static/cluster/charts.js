@@ -86,7 +86,7 @@ function shown(value, format) {
   return value === null ? "none" : format(value);
 }
 
-/** Return the path of a line. It is interrupted where a value is null. */
+/** Return the SVG path of a line, with a gap wherever a value is null. */
 function linePath(samples, values, highest) {
   const begin = samples[0].unix_ms;
   const duration = samples.at(-1).unix_ms - begin;

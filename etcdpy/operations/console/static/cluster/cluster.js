@@ -40,14 +40,14 @@ export class Cluster {
     this.onChange();
   }
 
-  /** Call a method on any member. The result is that of `callMember` of api.js. */
+  /** Call a method on any member. Returns the same result as `callMember` in api.js. */
   async callMember(id, method, request = {}, signal = undefined, timeoutMs = 0) {
     if (id !== this.servingId) {
       return callMember(id, method, request, signal, timeoutMs);
     }
     performance.clearResourceTimings();
     const response = await call(method, request, signal, timeoutMs);
-    // Unlike the clock, this leaves out the time in which the request waits for a connection.
+    // Unlike timing the call, Resource Timing excludes the time that the request waits for a connection.
     const timing = performance.getEntriesByType("resource").find(({name}) => name.endsWith(`/v3/${method}`));
     return {response, durationMs: timing ? timing.responseStart - timing.requestStart : null};
   }
@@ -62,17 +62,17 @@ export class Cluster {
     return this.members.find((one) => one.ID === id)?.name || BigInt(id).toString(16);
   }
 
-  /** ID of the leader that the member with the latest term knows, or null. */
+  /** The leader's ID according to the member with the highest term, or null. */
   get leaderId() {
     const statuses = this.members.map(({ID}) => this.status(ID)).filter((one) => one?.leader);
     statuses.sort((a, b) => Number(b.raftTerm) - Number(a.raftTerm));
     return statuses[0]?.leader ?? null;
   }
 
-  /** The alarms of all members, as `memberId` and `type`. Each member reports them all. */
+  /** The alarms of all members, as `memberId` and `type`. Every member reports all alarms. */
   get alarms() {
     const texts = this.members.flatMap(({ID}) => this.status(ID)?.errors ?? []);
-    // The white space in texts of Go's etcd varies.
+    // The whitespace in etcd's alarm messages varies.
     const alarms = texts.map((text) => ALARM.exec(text)).filter(Boolean);
     const unique = new Map(alarms.map(([, memberId, type]) => [`${memberId} ${type}`, {memberId, type}]));
     return [...unique.values()];

@@ -6,7 +6,7 @@ import {formatBytes, formatNumber} from "./units.js";
 
 const UNKNOWN = "–";
 
-/** Headings, and functions that return the content of a cell for a member, its report and the cluster. */
+/** The columns: each has a heading, and a function that builds a cell from a member, its report and the cluster. */
 const COLUMNS = [
   ["Member", nameCell],
   ["State", stateCell],
@@ -18,7 +18,7 @@ const COLUMNS = [
 ];
 
 export class MemberTable {
-  /** `actions` are those of actions.js. `run(action, member)` is called when the person selects one. */
+  /** `actions` come from actions.js. `run(action, member)` is called when the user selects an action. */
   constructor(cluster, actions, run) {
     this.cluster = cluster;
     this.actions = actions;
@@ -27,7 +27,7 @@ export class MemberTable {
     this.body = element("tbody", {role: "rowgroup"});
     const headings = COLUMNS.map(([heading]) => element("th", {role: "columnheader", scope: "col"}, heading));
     const actionHeading = element("th", {role: "columnheader", scope: "col", class: "edit-only"}, "Actions");
-    // The roles are explicit, because browsers drop them when the rows are shown as cards.
+    // The ARIA roles are explicit, because browsers drop the implicit ones when the rows are shown as cards.
     this.element = element(
       "div",
       {class: "table members", tabindex: "0", role: "region", "aria-label": "Members"},
@@ -127,7 +127,7 @@ function lag(id, status, {leaderId, reports}) {
   if (!leader || id === leaderId) {
     return null;
   }
-  // The leader may have been asked earlier than the member.
+  // The difference can be negative if the leader's status was read before the member's.
   const entries = Math.max(0, leader.raftIndex - (status.raftAppliedIndex ?? 0));
   return element("div", {class: "hint"}, `${formatNumber(entries)} ${entries === 1 ? "entry" : "entries"} behind the leader`);
 }

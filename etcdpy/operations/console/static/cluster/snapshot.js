@@ -1,4 +1,4 @@
-// Downloads a snapshot of the database: the same file as that of `etcdctl snapshot save`.
+// Downloads a snapshot of the database. It is the same file that `etcdctl snapshot save` writes.
 
 import {stream} from "../api.js";
 import {fromBase64} from "../bytes.js";
@@ -10,7 +10,7 @@ import {formatBytes} from "./units.js";
 const PART_BYTES = 8 * 1024 * 1024;
 const HASH_BYTES = 32;
 
-/** Explain and download a snapshot of the member that serves this page. */
+/** Show an explanation, then download a snapshot from the member that serves this page. */
 export async function downloadSnapshot(cluster) {
   const name = cluster.name(cluster.servingId);
   const progress = element("progress", {hidden: true, "aria-label": "Progress", max: "1"});
@@ -65,7 +65,7 @@ async function save(fileName, report, signal) {
   await file.close();
 }
 
-/** Yield the file in parts. Blobs, unlike arrays, can be moved to the browser's disk. */
+/** Yield the file in parts. They are Blobs, because the browser can move Blobs to disk, unlike arrays. */
 async function* readParts(signal) {
   let arrays = [];
   let received = 0;
@@ -88,13 +88,13 @@ async function* readParts(signal) {
   }
 }
 
-/** Let the person choose a file, and write to it on disk. An existing file is only replaced when the new one is closed. */
+/** Let the user choose a file, and stream to it. An existing file is not replaced until the new one is closed. */
 async function openChosenFile(fileName) {
   const handle = await window.showSaveFilePicker({suggestedName: fileName});
   return handle.createWritable();
 }
 
-/** A file for browsers that can only download it as a whole. */
+/** A fallback for browsers that can only download a file all at once. */
 class DownloadedFile {
   constructor(name) {
     this.name = name;

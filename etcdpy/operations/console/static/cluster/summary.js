@@ -1,10 +1,10 @@
-// Shows whether the cluster is healthy, with the findings of `etcdpyctl doctor`. The member judges them.
+// Shows whether the cluster is healthy, and the findings of `etcdpyctl doctor`. The member runs the checks.
 
 import {button, element} from "../dom.js";
 
 const CLASSES = {healthy: "good", warning: "degraded", failing: "bad"};
 
-/** Return the elements of a report. `disarm(alarm)` is called when the person wants to disarm an alarm. */
+/** Return the elements of a report. `disarm(alarm)` is called when the user wants to disarm an alarm. */
 export function summary(report, cluster, disarm) {
   if (report === null) {
     return element("h1", {}, "Checking the members…");
@@ -12,7 +12,7 @@ export function summary(report, cluster, disarm) {
   return [
     element("h1", {class: `health ${CLASSES[report.status]}`}, report.title),
     element("p", {}, report.summary),
-    // The age of the backup changes with each refresh, which screen readers should not announce.
+    // The age of the backup changes with each refresh, so screen readers should not announce it.
     report.notes.map((note) => element("p", {"aria-live": "off"}, note)),
     report.findings.map((finding) => notice(finding, cluster, disarm)),
     report.unchecked.map(({check, member, reason}) =>

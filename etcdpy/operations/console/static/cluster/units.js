@@ -1,4 +1,4 @@
-// Formats numbers for people.
+// Formats numbers for display.
 
 const UNITS = ["bytes", "KiB", "MiB", "GiB", "TiB"];
 
@@ -13,7 +13,7 @@ export function formatBytes(value) {
   return `${formatNumber(number)} ${UNITS[unit]}`;
 }
 
-/** Format a number with three digits, or all digits before the point. */
+/** Format a number with up to three digits, but never drop digits before the decimal point. */
 export function formatNumber(value) {
   return Number(value).toLocaleString("en", {maximumFractionDigits: value < 10 ? 2 : value < 100 ? 1 : 0});
 }

@@ -1,4 +1,4 @@
-// The view of the cluster: its health, its members, and the recent activity of the member that serves this page.
+// The cluster view: health, members, and the recent activity of the member that serves this page.
 
 import {callConsole} from "../api.js";
 import {button, element, notify, refreshChildren, replaceChildren} from "../dom.js";
@@ -13,7 +13,7 @@ import {summary} from "./summary.js";
 const PAUSE_MS = 3000;
 const FINDINGS_TIMEOUT_MS = 30000;
 
-/** Show the view until the person leaves it. */
+/** Show the view until the user leaves it. */
 export async function show(container, _parameters, signal) {
   const health = element("section", {role: "status", "aria-label": "Health"});
   const activity = element("section", {class: "charts", "aria-label": "Recent activity"});

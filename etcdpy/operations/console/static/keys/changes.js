@@ -15,12 +15,12 @@ export async function readKey(key, revision, signal) {
   return kvs.length ? decodeKeyValue(kvs[0]) : null;
 }
 
-/** Return a KeyValue of the gateway with byte strings and all fields. */
+/** Convert a KeyValue from the gateway: decode its byte strings, and fill in an omitted value or lease. */
 function decodeKeyValue({key, value = "", lease = "0", ...rest}) {
   return {...rest, key: atob(key), value: atob(value), lease};
 }
 
-/** Let the person edit a value and save it. Returns whether it was saved. */
+/** Let the user edit a value and save it. Returns whether it was saved. */
 export async function editValue(current) {
   const text = toEditableText(current.value);
   const area = element("textarea", {
@@ -40,7 +40,7 @@ export async function editValue(current) {
   return key !== null;
 }
 
-/** Ask for key and value of a new key. Returns the key, or null if none was created. */
+/** Prompt for a new key and its value. Returns the key, or null if none was created. */
 export async function createKey(prefix) {
   const area = element("textarea", {rows: "8", spellcheck: "false", "aria-label": "Value"});
   return editAndSave(null, {
@@ -71,10 +71,10 @@ async function editAndSave(current, editor) {
 }
 
 /**
- * Show the difference and save a value when the person confirms. Returns whether it was saved.
+ * Show the difference and save a value when the user confirms. Returns whether it was saved.
  *
- * `current` is the KeyValue that the person knows, null if there is none. If the key has changed meanwhile, nothing is
- * written, and the difference to its new value is shown.
+ * `current` is the KeyValue that the user last saw, or null. If the key has changed in the meantime, nothing is
+ * written, and the diff against its new value is shown.
  */
 export async function saveValue(key, current, value) {
   let hasChanged = false;
@@ -131,7 +131,7 @@ export function deleteKey(current) {
   });
 }
 
-/** Delete all keys with a prefix. The person has to type it. Returns whether they were deleted. */
+/** Delete all keys under a prefix. The user must type the prefix to confirm. Returns whether they were deleted. */
 export async function deletePrefix(prefix) {
   const range = prefixRange(prefix);
   const {count = "0"} = await call("kv/range", {...range, count_only: true});

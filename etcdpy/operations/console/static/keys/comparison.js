@@ -4,9 +4,9 @@ import {counted, element} from "../dom.js";
 import {compareLines} from "./diff.js";
 import {FORMATS, bestFormat} from "./formats.js";
 
-// Lines without a change that are shown around each change.
+// Number of unchanged lines shown around each change.
 const CONTEXT_LINES = 3;
-// The browser would need many seconds for the whole difference of large values.
+// Rendering the full diff of large values would take the browser many seconds.
 const ROWS_MAX = 500;
 const CHARACTERS_MAX = 50_000;
 const LINE_CHARACTERS_MAX = 2000;
@@ -14,7 +14,7 @@ const LINE_CHARACTERS_MAX = 2000;
 const CONTEXT_CHARACTERS = 100;
 const SIGNS = {removed: "−", added: "+", changed: "±", same: ""};
 
-/** Return a table with two byte strings. A missing value is null. */
+/** Return a table that compares two byte strings. Pass null for a missing value. */
 export function comparison(before, after, titles) {
   if (before === after) {
     return element("p", {class: "empty"}, "There is no difference.");
@@ -35,7 +35,7 @@ export function comparison(before, after, titles) {
   );
 }
 
-/** Return both values in the best format that they share and in which they differ. */
+/** Return both values in the best format that applies to both and still shows a difference. */
 function toComparableText(...values) {
   const shared = [bestFormat(values[1]), "text"].find((format) => {
     const [left, right] = values.map(FORMATS[format].convert);
@@ -56,7 +56,7 @@ function firstRows(rows) {
   return shown;
 }
 
-/** Cut long lines to the part where they begin to differ, and show line ends that differ. */
+/** Trim long lines to the part where they begin to differ, and show line endings that differ. */
 function readableRow({kind, left, right}) {
   const lines = [left ?? "", right ?? ""];
   let same = 0;
@@ -87,7 +87,7 @@ function comparedRow({kind, left, right}) {
   );
 }
 
-/** Replace long parts without a change by one row. */
+/** Collapse each long run of unchanged lines into one row. */
 function withContext(rows) {
   const isNear = new Array(rows.length).fill(false);
   for (const [index, row] of rows.entries()) {

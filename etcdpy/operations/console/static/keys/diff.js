@@ -1,6 +1,6 @@
 // Compares two texts line by line.
 
-// Longer differences are shown as one replaced block: the search takes time and memory with its square.
+// Larger diffs are shown as one replaced block, because the search needs quadratic time and memory.
 const CHANGES_MAX = 1000;
 
 /**
@@ -72,7 +72,7 @@ function traceBack(steps, left, right) {
   return result.reverse();
 }
 
-/** Put removed and added lines that follow each other into the same rows. */
+/** Pair up adjacent removed and added lines so that they share rows. */
 function pairChanges(changes) {
   const rows = [];
   let removed = [];

@@ -10,7 +10,7 @@ const MARK = /^\xef\xbb\xbf/;
 // The beginning of an object or array, but not of a template or of a section in an INI or TOML file.
 const JSON_START = /^\s*(?:\{(?![{%#])|(?:\[\s*)+(?:[\]{"'\d-]|(?:true|false|null)\b|$))/;
 
-/** The formats, in the order of the menu. `convert` returns null for a value that does not have the format. */
+/** The formats, in menu order. `convert` returns null if a value is not in that format. */
 export const FORMATS = {
   kubernetes: {title: "Kubernetes", convert: (bytes) => (isKubernetes(bytes) ? kubernetesToYaml(bytes) : null)},
   json: {title: "JSON", convert: (bytes) => convertJson(bytes, formatJson)},
@@ -20,7 +20,7 @@ export const FORMATS = {
   hex: {title: "Hex", convert: toHexRows},
 };
 
-/** Return the first format that a value has. Short JSON such as a number stays text. */
+/** Return the first format that matches a value. Short JSON, such as a number, is treated as text. */
 export function bestFormat(bytes) {
   if (isKubernetes(bytes)) {
     return "kubernetes";
@@ -31,7 +31,7 @@ export function bestFormat(bytes) {
   return toText(bytes) === null ? "hex" : "text";
 }
 
-/** Return what is wrong with a new value that is probably meant to be JSON, null if nothing is. */
+/** If a new value looks like JSON but is invalid, describe the problem. Otherwise return null. */
 export function jsonFault(key, before, after) {
   const isMeant = /\.json$/i.test(key) || isJsonDocument(before) || JSON_START.test(after.replace(MARK, ""));
   return isMeant ? syntaxError(after) : null;

@@ -1,4 +1,4 @@
-// Shows the versions of a key that are not compacted, compares them, and restores one.
+// Shows the uncompacted versions of a key, and lets the user compare and restore them.
 
 import {callConsole, encodeBytes} from "../api.js";
 import {button, element, replaceChildren} from "../dom.js";

@@ -19,8 +19,8 @@ export function jsonToYaml(text) {
 }
 
 /**
- * Return a tree as YAML. Objects are `{pairs: [[name, node]]}`, arrays `{items: [node]}`, all else is a string that
- * contains a JSON value.
+ * Return a tree as YAML. Objects are `{pairs: [[name, node]]}` and arrays are `{items: [node]}`. Any other node
+ * is a string that contains a JSON value.
  */
 export function toYaml(node) {
   return yamlLines(node, "").replace(/^\n/, "").replace(/^ /, "");
@@ -63,7 +63,7 @@ function jsonLines(node, indent) {
   return lines.length ? `${open}\n${inner}${lines.join(`,\n${inner}`)}\n${indent}${close}` : open + close;
 }
 
-/** Return a node as it follows a name and its colon. */
+/** Return the YAML for a node that follows `name:`. */
 function yamlLines(node, indent) {
   if (typeof node === "string") {
     return ` ${yamlScalar(node, indent)}`;

@@ -12,7 +12,7 @@ import {valueView} from "./value.js";
 /**
  * Show a key in a container.
  *
- * `open(changes)` changes parameters of the view. `reloadList` is called when the key was deleted or created again.
+ * `open(changes)` updates the view's parameters. `reloadList` is called after the key is deleted or recreated.
  */
 export async function showKey(container, parameters, {open, reloadList, signal}) {
   const {key, revision = ""} = parameters;

@@ -1,6 +1,6 @@
-// Shows Kubernetes' objects in protobuf: `k8s\0` and a message `runtime.Unknown` that contains the object.
+// Shows protobuf-encoded Kubernetes objects: `k8s\0`, then a `runtime.Unknown` message that wraps the object.
 //
-// The types of Kubernetes are not known here. Kind and metadata have names; other fields have numbers.
+// The Kubernetes schemas are not available here, so only the kind and metadata are named. Other fields are numbered.
 
 import {toArray, toReadableText, toText} from "../bytes.js";
 import {toYaml as treeToYaml} from "./json.js";
@@ -96,7 +96,7 @@ function add(pairs, name, node) {
   }
 }
 
-/** Return text if the bytes are readable, else the fields of a message, else the number of bytes. */
+/** Return the bytes as text if readable, or else as a message's fields. As a last resort, return their length. */
 function showValue(value, depth) {
   if (typeof value !== "string") {
     return String(value);
@@ -109,7 +109,7 @@ function showValue(value, depth) {
   return fields ? showFields(fields, depth + 1) : JSON.stringify(`(${value.length} bytes)`);
 }
 
-/** Return the fields of a message as `{number, value}`, or null if the bytes are no message. */
+/** Return the fields of a message as `{number, value}`, or null if the bytes are not a valid message. */
 function readFields(bytes) {
   const array = toArray(bytes);
   const view = new DataView(array.buffer);

@@ -1,15 +1,15 @@
-// Keeps the line ends of an edited value. A text field turns each of them into `\n`.
+// Preserves the line endings of an edited value. A text field converts all line endings to `\n`.
 
 import {compareLines} from "./diff.js";
 
 const LINE_END = /\r\n|\r|\n/g;
 
-/** Return text with the line ends of a text field. */
+/** Return text with its line endings converted as a text field would convert them. */
 export function withPlainLineEnds(text) {
   return text.replace(LINE_END, "\n");
 }
 
-/** Give each line of `edited` the end that it had in `original`. New lines get the most frequent one. */
+/** Give each line of `edited` the ending that it had in `original`. New lines get the most common ending. */
 export function restoreLineEnds(original, edited) {
   const ends = original.match(LINE_END) ?? [];
   const count = (wanted) => ends.filter((end) => end === wanted).length;
@@ -22,7 +22,7 @@ export function restoreLineEnds(original, edited) {
   for (const {left, right} of compareLines(withPlainLineEnds(original), edited)) {
     const end = left === null ? usual : ends[line++] ?? usual;
     if (right !== null) {
-      // An empty line between `\r` and `\n` would vanish, because together they are one line end.
+      // An empty line between `\r` and `\n` would vanish, because together they form a single line ending.
       parts.push(right, !right && end === "\n" && parts.at(-1) === "\r" ? "\r\n" : end);
     }
   }

@@ -1,17 +1,17 @@
-// Reads keys also while the member has no quorum. They then come from its own copy, and a notice says so.
+// Reads keys even if the member has no quorum. They then come from its local copy, and a notice says so.
 
 import {call, isTemporary} from "../api.js";
 import {element} from "../dom.js";
 
 // Without a quorum, the member itself would give up only after seven seconds.
 const CONFIRMATION_MS_MAX = 2000;
-// After a read that was not confirmed, the next ones do not wait for a quorum.
+// After a quorum fails to confirm a read, reads stop waiting for a quorum for this long.
 const LOCAL_MS = 5000;
 const LEARNER_MESSAGE = "etcdserver: rpc not supported for learner";
 
 let localUntil = 0;
 
-/** Visible as long as the last read was not confirmed by a quorum. */
+/** A notice that is shown whenever the latest read was not confirmed by a quorum. */
 export const localNotice = element(
   "p",
   {class: "notice", role: "status", hidden: true},

@@ -1,4 +1,4 @@
-// Shows the keys that a search finds, while it is running.
+// Shows search results as they are found.
 
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
@@ -6,7 +6,7 @@ import {VirtualList} from "../virtual_list.js";
 import {searchKeys} from "./search.js";
 
 export class ResultList {
-  /** `onSelect(key)` is called when the person selects a key. */
+  /** `onSelect(key)` is called when the user selects a key. */
   constructor({prefix = "", search, values = "", revision = "", key = "", signal, onSelect}) {
     this.keys = [];
     this.selectedKey = key;

@@ -8,8 +8,8 @@ const PAGE_KEYS = 1000;
 const PAGE_VALUES = 100;
 
 /**
- * Search all keys with a prefix, and yield `{found, searched, total}` after each page. `found` are its matching keys.
- * `text` is a byte string. Upper and lower case are equal.
+ * Search the keys under a prefix. After each page, yield `{found, searched, total}`; `found` lists the page's matches.
+ * `text` is a byte string. The search ignores case.
  */
 export async function* searchKeys({prefix, text, isInValues, revision, signal}) {
   const wanted = toLowerCase(text);
@@ -26,7 +26,7 @@ export async function* searchKeys({prefix, text, isInValues, revision, signal}) 
     const found = kvs.filter((one) => matches(one.key) || (isInValues && matches(one.value)));
     yield {found: found.map((one) => atob(one.key)), searched, total};
     next = more ? `${atob(kvs.at(-1).key)}\0` : null;
-    // Leave the member half of its time for other clients.
+    // Pause, so that the member has half of its time left for other clients.
     await pause(performance.now() - begin);
   }
 }

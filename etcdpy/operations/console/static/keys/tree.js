@@ -1,12 +1,12 @@
-// The tree of keys: directories are the parts of keys that end with the separator. They are read in pages.
+// The key tree. A directory is a key prefix that ends with the separator. Directories are read in pages.
 
 import {encodeBytes, prefixRange} from "../api.js";
 import {prefixEnd} from "../bytes.js";
 import {readRange, readRanges} from "./reads.js";
 
-// More would delay the requests of other clients.
+// Larger pages would delay other clients' requests.
 const PAGE_KEYS = 200;
-// A transaction may have 128 operations by default.
+// By default, a transaction is limited to 128 operations.
 const COUNTS_MAX = 100;
 
 /** A directory of the tree. `next` is the key at which the next page starts, null after the last page. */
@@ -46,7 +46,7 @@ export class Tree {
   /**
    * Read the next page of a directory.
    *
-   * The keys of a subdirectory are skipped from the first page that ends inside it, so a directory with few large
+   * If a page ends inside a subdirectory, the rest of that subdirectory is skipped, so a directory with a few large
    * subdirectories needs few requests.
    */
   async loadPage(directory) {
@@ -95,7 +95,7 @@ export class Tree {
     return child;
   }
 
-  /** Count the keys of directories. */
+  /** Count the keys in directories. */
   async loadCounts(directories) {
     const missing = directories.filter((one) => one.count === null).slice(0, COUNTS_MAX);
     if (!missing.length) {

@@ -1,4 +1,4 @@
-// Shows the tree of keys and loads more of it while the person scrolls.
+// Shows the tree of keys and loads more of it while the user scrolls.
 
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, isEditing, replaceChildren} from "../dom.js";
@@ -7,14 +7,14 @@ import {errorView} from "../sign_in.js";
 import {VirtualList} from "../virtual_list.js";
 import {Directory, NextPage, Tree} from "./tree.js";
 
-// Rows before the end of a page at which the next one is loaded.
+// The next page is loaded when the view gets within this many rows of the end.
 const ROWS_AHEAD = 150;
 // Deeper rows are not indented further, so that their names have room.
 const DEPTH_MAX = 12;
 
 export class TreeList {
   /**
-   * `onSelect(key)` is called when the person selects a key, `onDelete(prefix)` when they want to delete a directory.
+   * `onSelect(key)` is called when the user selects a key, `onDelete(prefix)` when they want to delete a directory.
    */
   constructor({prefix = "", separator, revision = "", key = "", signal, onSelect, onDelete}) {
     this.tree = new Tree({prefix, separator, revision, selectedKey: key, signal});
@@ -116,7 +116,7 @@ export class TreeList {
     return element("div", properties, element("span", {class: "marker"}), name);
   }
 
-  /** Keyboards use the Delete key instead. */
+  /** Create the delete button. Keyboard users press the Delete key instead. */
   #deleteButton(node) {
     const onclick = (event) => {
       event.stopPropagation();

@@ -5,7 +5,7 @@ import {button, element, notify, replaceChildren} from "../dom.js";
 import {FORMATS, bestFormat} from "./formats.js";
 import {withPlainLineEnds} from "./line_ends.js";
 
-// The browser needs seconds to draw a megabyte, so more than the first part is shown only on request.
+// A browser takes seconds to render a megabyte, so only the start of a value is shown until the user asks for more.
 const SHOWN_FIRST = 50_000;
 const SHOWN_MAX = 1_000_000;
 
@@ -64,7 +64,7 @@ async function copy(text) {
   try {
     await navigator.clipboard.writeText(text);
   } catch {
-    // Browsers have no clipboard for pages without TLS from other machines.
+    // Browsers deny clipboard access to remote pages that are served without TLS.
     const area = element("textarea", {class: "hidden", value: text});
     document.body.append(area);
     area.select();

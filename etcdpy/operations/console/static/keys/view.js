@@ -1,4 +1,4 @@
-// The view of keys: a tree or search results on the left, the selected key on the right.
+// The keys view: a tree or search results on the left, and the selected key on the right.
 
 import {fromLabel, keyLabel} from "../bytes.js";
 import {button, element, field, replaceChildren} from "../dom.js";
@@ -42,7 +42,7 @@ export function show(container, parameters, signal) {
     replaceChildren(list, rows.element);
   }
 
-  /** Also loads the list if nothing has changed in the form. */
+  /** Apply the changes and reload the list, even if nothing in the form has changed. */
   function reload(changes) {
     list.replaceChildren();
     open(changes);

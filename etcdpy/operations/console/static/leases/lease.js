@@ -18,7 +18,7 @@ export class Lease {
     this.keys = [];
   }
 
-  /** Read times and keys. */
+  /** Read the lease's TTLs and keys. */
   async read(signal) {
     const {TTL = "0", grantedTTL = "0", keys = []} = await call("lease/timetolive", {ID: this.id, keys: true}, signal);
     this.readAt = performance.now();

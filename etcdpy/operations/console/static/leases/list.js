@@ -1,4 +1,4 @@
-// Shows all leases. Times and keys are only read for the rows in view and for the selected lease.
+// Shows all leases. TTLs and keys are read only for the visible rows and the selected lease.
 
 import {READS_MAX, call, isTemporary} from "../api.js";
 import {counted, element, replaceChildren} from "../dom.js";
@@ -7,14 +7,14 @@ import {VirtualList} from "../virtual_list.js";
 import {Lease, seconds} from "./lease.js";
 
 const TICK_MS = 1000;
-// Clients renew leases and create new ones.
+// Leases are re-read at this interval, because clients renew them and create new ones.
 const REREAD_MS = 5000;
 
 const EMPTY =
   "There are no leases. A lease is a time limit for keys: they are deleted if no client renews it in time.";
 
 export class LeaseList {
-  /** `onSelect(id)` is called when the person selects a lease, and `onRefresh()` each second. */
+  /** `onSelect(id)` is called when the user selects a lease. `onRefresh()` is called every second. */
   constructor({signal, onSelect, onRefresh}) {
     this.signal = signal;
     this.onRefresh = onRefresh;
@@ -46,7 +46,7 @@ export class LeaseList {
     );
   }
 
-  /** Select a lease, or none with "". */
+  /** Select a lease. Pass "" to clear the selection. */
   select(id) {
     this.selectedId = id;
     this.#refresh();
@@ -69,13 +69,13 @@ export class LeaseList {
     this.#refresh();
   }
 
-  /** Count down until the person leaves the view. */
+  /** Count down until the user leaves the view. */
   start() {
     const timer = setInterval(() => document.hidden || this.#refresh(), TICK_MS);
     this.signal.addEventListener("abort", () => clearInterval(timer));
   }
 
-  /** Draw the rows in view. This also reads what is old. */
+  /** Draw the visible rows. This also re-reads stale data. */
   #refresh() {
     this.list.setCount(this.leases.length);
     this.onRefresh();
@@ -107,7 +107,7 @@ export class LeaseList {
     return [...shown].filter((one) => one && isOld(one.readAt)).slice(0, READS_MAX);
   }
 
-  /** Errors that end by themselves need no action: the next second tries again. */
+  /** Transient errors need no action, because the next tick retries. */
   #showError(error) {
     this.isReading = !isTemporary(error);
     const retry = () => {

@@ -1,4 +1,4 @@
-// The view of leases: all of them on the left, the selected one on the right.
+// The leases view: the list on the left, and the selected lease on the right.
 
 import {call} from "../api.js";
 import {keyLabel} from "../bytes.js";
@@ -18,7 +18,7 @@ export async function show(container, parameters, signal) {
 
   const leases = new LeaseList({signal, onSelect: (id) => navigate("leases", {id}), onRefresh: drawDetail});
 
-  /** Replace the elements only if something besides the remaining time has changed: one of them can have the focus. */
+  /** Replace the elements only if more than the remaining time has changed, because one may have the focus. */
   function drawDetail() {
     const lease = leases.selected;
     remaining.textContent = lease ? seconds(lease.remaining) : "";

@@ -1,8 +1,8 @@
-// Bars of several colours. The numbers always stand beside them, so screen readers skip them.
+// Stacked colour bars. Screen readers skip them, because the numbers are always shown next to them.
 
 import {element} from "../dom.js";
 
-/** Create a bar. `parts` has a size for each class of a colour, and `whole` is the size of the full width. */
+/** Create a bar. `parts` maps each colour's CSS class to a size, and `whole` is the size that fills the bar. */
 export function bar(parts, whole, className = "") {
   const pieces = Object.entries(parts).filter(([, size]) => size > 0).map(([colour, size]) => {
     const piece = element("span", {class: colour});
@@ -12,7 +12,7 @@ export function bar(parts, whole, className = "") {
   return element("div", {class: `bar ${className}`, "aria-hidden": "true"}, pieces);
 }
 
-/** Create a square with a colour of the bars. */
+/** Create a legend swatch in one of the bar colours. */
 export function swatch(colour) {
   return element("span", {class: `swatch ${colour}`});
 }

@@ -1,10 +1,10 @@
-// The size of the whole database beside its quota, and the steps that free space.
+// The database size compared with its quota, and the steps to free space.
 
 import {formatBytes} from "../cluster/units.js";
 import {element} from "../dom.js";
 import {bar, swatch} from "./bar.js";
 
-/** Return the elements for the database of a report. */
+/** Return the elements for the database section of a report. */
 export function databaseSummary({database, advice}) {
   const {size_bytes: size, in_use_bytes: inUse, free_bytes: free, quota_bytes: quota} = database;
   const share = quota > 0 ? `, ${Math.round((100 * size) / quota)} % of its quota of ${formatBytes(quota)}` : " and no quota";

@@ -46,7 +46,7 @@ export function keyTable(title, keys) {
 function keyName({key_base64: encoded, key_bytes: length, live_bytes: live}) {
   const key = atob(encoded);
   const label = keyLabel(key.slice(0, KEY_BYTES_SHOWN)) + (length > KEY_BYTES_SHOWN ? "…" : "");
-  // A report has only the start of a very long key.
+  // A report contains only the start of a very long key.
   const href = key.length === length && link("keys", {key});
   return [element(href ? "a" : "span", {href, class: "name"}, label), !live && " (deleted)"];
 }

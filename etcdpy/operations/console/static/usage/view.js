@@ -1,4 +1,4 @@
-// The view of what fills the database: its size, what frees space, and the prefixes and keys below one prefix.
+// The usage view: the database size, how to free space, and the prefixes and keys under the selected prefix.
 
 import {callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
@@ -10,7 +10,7 @@ import {keyTable, legend, prefixTable} from "./tables.js";
 const PREFIXES_MAX = 50;
 const KEYS_MAX = 10;
 
-/** Show the view. Its parameters are `prefix` and `separator`. Each address is scanned anew. */
+/** Show the view. Its parameters are `prefix` and `separator`. Every navigation starts a new scan. */
 export async function show(container, parameters, signal) {
   const prefix = parameters.prefix ?? "";
   const separator = parameters.separator || "/";
@@ -37,7 +37,7 @@ export async function show(container, parameters, signal) {
   );
 }
 
-/** Return the levels of a prefix. All but the last are links. */
+/** Return the breadcrumbs for a prefix. All but the last are links. */
 function pathLinks(prefix, separator, addressOf) {
   const parts = [prefix ? element("a", {href: addressOf("")}, "All keys") : "All keys"];
   for (let start = 0; start < prefix.length; ) {

@@ -46,7 +46,7 @@ export async function changePassword(name) {
       checkPassword(password, repeated);
       await call("auth/user/changepw", {name, password});
       if (name === currentUser()) {
-        // The change has made all tokens of the user invalid.
+        // The change has invalidated all of the user's tokens.
         await signIn(name, password);
       }
       notify("Changed the password.");
@@ -69,7 +69,7 @@ export function deleteUser(name) {
 
 export async function grantRole(user, granted) {
   const {roles = []} = await call("auth/role/list");
-  // The role root may be granted before it exists.
+  // The root role may be granted before it exists.
   const choices = Array.from(new Set([...roles, "root"])).filter((role) => !granted.includes(role));
   const select = element("select", {name: "role"}, choices.map((role) => element("option", {}, role)));
   return openDialog({

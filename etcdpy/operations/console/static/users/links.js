@@ -1,4 +1,4 @@
-// Links to the pages of users and roles. Their names are text; parameters of views are byte strings.
+// Links to user and role pages. User and role names are text, whereas view parameters are byte strings.
 
 import {fromText} from "../bytes.js";
 import {element} from "../dom.js";

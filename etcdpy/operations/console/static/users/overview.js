@@ -10,7 +10,7 @@ import {userPage} from "./user.js";
 
 const ROOT = "root";
 
-/** Return the elements of the page. A person who may not list the users sees their own roles. */
+/** Return the elements of the page. Users without permission to list users see only their own roles. */
 export async function overview({signal, reload}) {
   const {enabled: isEnabled = false} = await call("auth/status", {}, signal);
   let lists;
@@ -33,7 +33,7 @@ export async function overview({signal, reload}) {
   ];
 }
 
-/** Return what has to be done before authentication can be enabled, "" if nothing. */
+/** Return what must be done before authentication can be enabled, or "" if it can be enabled now. */
 async function missingForRoot(users, signal) {
   if (!users.includes(ROOT)) {
     return "Add a user root first.";

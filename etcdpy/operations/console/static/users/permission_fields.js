@@ -4,7 +4,7 @@ import {fromLabel, prefixEnd} from "../bytes.js";
 import {element, field, labelled} from "../dom.js";
 import {ACCESS_LABELS} from "../permissions.js";
 
-// `first` and `end` are the labels of the fields for keys, null if they are not needed.
+// `first` and `end` are the labels of the key fields, or null if a field is not needed.
 const RANGES = {
   prefix: {title: "Keys that start with a prefix", first: "Prefix", end: null},
   key: {title: "One key", first: "Key", end: null},
@@ -31,7 +31,7 @@ export function permissionFields() {
   return [labelled("Access", select("access", Object.entries(ACCESS_LABELS))), labelled("Keys", range), first, end];
 }
 
-/** Return the permission in submitted fields, with byte strings as keys. */
+/** Build a permission from the submitted fields. Its keys are byte strings. */
 export function readPermission({access, range, first = "", end = ""}) {
   const key = fromLabel(first);
   const ends = {prefix: prefixEnd(key), key: "", range: fromLabel(end) || "\0", all: "\0"};

@@ -5,7 +5,7 @@ import {element, replaceChildren, table} from "../dom.js";
 import {describePermission, readRole, readUser} from "../permissions.js";
 import {roleLink, userLink} from "./links.js";
 
-/** There can be thousands of users, and the details of each need a call. They are added by `fill`. */
+/** `fill` adds the details later, because there can be thousands of users and each needs its own request. */
 export class Tables {
   constructor(users, roles) {
     const cells = (names) => new Map(names.map((name) => [name, element("div")]));
@@ -26,7 +26,7 @@ export class Tables {
       ...Array.from(this.rolesOfUser, ([user, cell]) => async () => {
         for (const role of await readUser(user, signal)) {
           appendLink(cell, roleLink(role));
-          // A user may have the role root although it was never added.
+          // A user may have the root role even if that role was never created.
           appendLink(this.usersOfRole.get(role), userLink(user));
         }
       }),

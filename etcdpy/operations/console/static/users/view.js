@@ -1,4 +1,4 @@
-// The view of users: the state of authentication, users with their roles, and roles with their permissions.
+// The users view: the authentication status, users with their roles, and roles with their permissions.
 
 import {toText} from "../bytes.js";
 import {element, replaceChildren} from "../dom.js";
@@ -8,7 +8,7 @@ import {overview} from "./overview.js";
 import {rolePage} from "./role.js";
 import {userPage} from "./user.js";
 
-/** Show the view. The parameters `user` and `role` select one of them. */
+/** Show the view. The `user` or `role` parameter selects a single user or role. */
 export async function show(container, parameters, signal) {
   let leavingPage = new AbortController();
 

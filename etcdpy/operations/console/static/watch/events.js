@@ -1,16 +1,16 @@
-// Receives the events of a prefix, and continues after the connection has ended.
+// Watches a prefix, and resumes the watch if the connection drops.
 
 import {isTemporary, prefixRange, stream} from "../api.js";
 import {keyLabel} from "../bytes.js";
 
 const RETRY_MS = 500;
-// Longer values are cut. In base64, each 4 characters are 3 bytes.
+// Longer values are truncated. Four base64 characters encode three bytes.
 const VALUE_BASE64_MAX = 400;
 
 /**
  * Yield `{events}` as they arrive, and `{message}` when the state of the connection has changed.
  *
- * `revision` is the first revision, "" for new events only. Throws errors that do not end by themselves.
+ * `revision` is the first revision, or "" for new events only. Throws any error that is not transient.
  */
 export async function* followEvents({prefix, revision, signal}) {
   let next = revision && BigInt(revision);
@@ -53,7 +53,7 @@ function decodeEvent({type = "PUT", kv}) {
   return {type, key, value, text, revision: kv.mod_revision, time: new Date()};
 }
 
-/** Return the start of a value in base64 as one line of text. */
+/** Return the start of a base64-encoded value as one line of text. */
 function shorten(encoded) {
   if (encoded.length <= VALUE_BASE64_MAX) {
     return keyLabel(atob(encoded));

@@ -15,7 +15,7 @@ const TIME = new Intl.DateTimeFormat("en-GB", {timeStyle: "medium"});
 export class EventList {
   /** `state` is an element that is shown above the list. */
   constructor(state, signal) {
-    // The oldest event is the first one of each list.
+    // Each list is ordered oldest first.
     this.events = [];
     this.matching = [];
     this.arrived = [];
@@ -51,7 +51,7 @@ export class EventList {
     signal.addEventListener("abort", () => clearInterval(timer));
   }
 
-  /** Add events. They are drawn a moment later, or when the person resumes. */
+  /** Add events. They are drawn after a short delay or, if the list is paused, when the user resumes it. */
   add(events) {
     for (const one of events) {
       this.arrived.push(one);
@@ -68,7 +68,7 @@ export class EventList {
     this.#show();
   }
 
-  /** Show only events whose key or value contains a text. Upper and lower case are equal. */
+  /** Show only events whose key or value contains the given text, ignoring case. */
   setFilter(text) {
     this.filter = text.toLowerCase();
     this.#show();
@@ -83,7 +83,7 @@ export class EventList {
   /** Move the events that have arrived into the list. */
   #draw() {
     const {element: view, rowHeight} = this.list;
-    // A click only reaches a row that stays until the button is released.
+    // Do not redraw while a mouse button is down: the click would be lost if its row were replaced.
     if (!this.arrivedCount || this.isPaused || view.matches(":active")) {
       this.#summarize();
       return;
@@ -94,7 +94,7 @@ export class EventList {
     [this.arrived, this.arrivedCount] = [[], 0];
     this.list.active += this.list.active && added;
     this.#show();
-    // At the top the newest events are shown. Elsewhere the rows in view stay.
+    // If scrolled to the top, show the newest events. Otherwise keep the visible rows in place.
     view.scrollTop += view.scrollTop && added * rowHeight;
   }
 

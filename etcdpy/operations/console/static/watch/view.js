@@ -1,4 +1,4 @@
-// The view of events: changes of keys with a prefix, as they happen.
+// The events view: a live list of changes to the keys under a prefix.
 
 import {fromLabel, keyLabel} from "../bytes.js";
 import {element, field, replaceChildren} from "../dom.js";
