@@ -1,4 +1,4 @@
-"""Builds a member from a configuration, then starts and stops it. Programs can use this to embed one.
+"""Builds a member from a configuration, then starts and stops it. Use this to embed a member in a program.
 
 `run` runs a member until it receives a signal. `start` starts a `Server` on the running event loop. `member`
 is a context manager for tests, with free ports and a temporary directory.
@@ -287,7 +287,7 @@ class Server:
         await _first(applied, self.failed)
 
     async def _become_voter(self) -> None:
-        """Wait for promotion to voter. The client port opens afterwards, so a healthy member is a voter."""
+        """Wait for promotion to voter. The client port opens afterwards, so only voters appear healthy."""
         from etcdpy.operations.join.joiner import promote
 
         promotion = self._loop.create_task(promote(self.member, self.log, self.root_password))
@@ -350,7 +350,7 @@ class Server:
         return self.failed.done() and not isinstance(self.failed.result(), PermanentlyRemoved)
 
     async def _transfer_leadership(self) -> None:
-        """Transfer leadership before stopping, so that the cluster need not wait for an election timeout."""
+        """Transfer leadership before stopping, to spare the cluster an election timeout."""
         member = self.member
         if not member.is_leader or self._is_broken:
             return
@@ -463,7 +463,7 @@ def _databases_before_start(config: Config, log: Logger) -> DatabaseFiles:
 
 
 async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Server:
-    """Create the server for `--join`. A member without data first waits to join or bootstrap a cluster."""
+    """Create the server for `--join`. Without data, first wait until a cluster can be joined or created."""
     from etcdpy.operations.join.founding import is_founder
 
     if bootstrap.has_data(config):
@@ -473,8 +473,7 @@ async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password:
         from etcdpy.operations.join.decision import Found
         from etcdpy.operations.join.joiner import find_place
 
-        # If the database exists but the WAL is misplaced, fail before this member removes itself from the
-        # cluster.
+        # If there is a database but no WAL, fail now, before this member removes itself from the cluster.
         where = bootstrap.layout(config)
         with explained(where.backend):
             bootstrap.check_no_database(where, _databases_before_start(config, log))
@@ -521,7 +520,7 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
-    # The first member of a new cluster waits here for its peers, so a signal must be able to interrupt it.
+    # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
     starting = loop.create_task(start(config, log, root_password=root_password))
     await _first(signalled, starting)
     if not starting.done():

@@ -41,7 +41,7 @@ _Parsed = TypeVar("_Parsed")
 
 # Looking up a byte is faster than formatting it.
 _BYTES: Final = tuple(bytes((value,)) for value in range(256))
-# Cached because all messages carry the same few member ids, and 64-bit varints are slow to encode.
+# Cached because all messages carry the same few member IDs, and 64-bit varints are slow to encode.
 _encode_id: Final = lru_cache(64)(encode_varint)
 
 
@@ -115,7 +115,7 @@ def encode_hard_state(state: HardState) -> bytes:
 
 @lru_cache(maxsize=1)
 def _encode_term_and_vote(term: int, vote: int) -> bytes:
-    """Encode the hard state up to the commit index's tag. Cached: term and vote change only in elections."""
+    """Encode the hard state, except for the commit index value. Cached, since only elections change it."""
     return b"\x08%b\x10%b\x18" % (encode_varint(term), encode_varint(vote))
 
 

@@ -41,8 +41,8 @@ _WITH_OWN_TERM: Final = frozenset(
 
 Handler = Callable[["Core", Message], None]
 
-# Every permitted change of role, with its causes. `Core._enter` enforces it. A member starts as a follower.
-# Only voters campaign, and a higher term does not always count (see `Core._check_term`).
+# The permitted role changes and their causes, enforced by `Core._enter`. A member starts as a follower. Only
+# voters campaign, and some messages with a higher term cause no change (see `Core._check_term`).
 ROLE_TRANSITIONS: Final[dict[Role, tuple[Role, ...]]] = {
     Role.FOLLOWER: (
         Role.FOLLOWER,  # a higher term
@@ -86,8 +86,8 @@ class Core:
         self.snapshot = snapshot  # the newest snapshot, for followers that need compacted entries
         self.restore_configuration(conf_state)
 
-        # A crash between saving entries and saving their term leaves a stale term on disk. Raising the term
-        # is always safe, and it must never be lower than the term of the last entry.
+        # A crash between saving entries and saving their term leaves a stale term on disk. The term must
+        # never be lower than the last entry's term, and raising it is always safe.
         self.term = max(hard_state.term, self.log.last_term)
         self.vote = hard_state.vote if self.term == hard_state.term else 0
 
@@ -145,7 +145,8 @@ class Core:
     def _check_term(self, message: Message) -> bool:
         """Apply the term rules (Raft paper 5.1). Return whether the message should be processed further.
 
-        If so, its term equals this member's. Only a pre-vote request or grant may have a higher term.
+        A message that passes has this member's term, except that a pre-vote request or grant may have a
+        higher term.
         """
         if message.term > self.term:
             return self._handle_higher_term(message)
@@ -232,8 +233,8 @@ class Core:
         own = self.tracker.progress_by_id[self.id]
         own.become_replicate()
         own.is_active = True
-        # Uncommitted entries from earlier leaders may include a configuration change, so assume that the last
-        # entry is one.
+        # Uncommitted entries from earlier leaders may include a configuration change, so treat the last entry
+        # as a pending change.
         self.pending_conf_index = self.log.last_index
         self.log.append([Entry(self.term, self.log.last_index + 1)])
         self.trace("became_leader", last_index=self.log.last_index)

@@ -1,15 +1,15 @@
 """Early elections: replace a leader whose process has exited, without waiting for the election timeout.
 
-When the caller reports that the leader is gone, the followers take turns, in id order, to send a pre-vote
+When the caller reports that the leader is gone, the followers take turns, in ID order, to send a pre-vote
 with the context `CAMPAIGN_EARLY`. They remain followers meanwhile, so a false report is harmless. A member
-votes before its election timeout only if the request has that context and its own caller has also reported
-the leader gone. etcd ignores the context: it treats the request like any other, and its candidates get no
-early votes.
+votes before its election timeout only if the request has that context and the member's own caller has also
+reported the leader gone. etcd ignores the context: it treats the request like any other, and etcd candidates
+get no early votes.
 
 A leader that is wrongly presumed dead may keep acting as leader for two more election timeouts. If it runs
 etcd or an earlier etcdpy release, it also renews leases during that time. The new leader must allow for this
-(`RawNode.is_elected_early`). It also postpones leadership transfers by one election timeout, so that its
-successor cannot take over too soon.
+(`RawNode.is_elected_early`). The new leader also postpones leadership transfers by one election timeout, so
+that its successor cannot take over too soon.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .messages import CAMPAIGN_EARLY, CAMPAIGN_TRANSFER, Message, MessageType, R
 if TYPE_CHECKING:
     from .core import Core
 
-# Ticks for which a member holds back its own early pre-vote after granting another candidate's.
+# Ticks that a member waits before sending its own early pre-vote, after granting one to another candidate.
 YIELD_TICKS: Final = 2
 
 
@@ -32,8 +32,8 @@ class EarlyElection:
         is_leader_gone: whether the caller has reported that the current leader is gone.
         is_polling: whether this member is counting responses to its early pre-vote.
         is_candidate: whether its campaign for the current term was an early election or a transfer.
-        guard_ticks: ticks left of the election timeout that the early election skips.
-        postponed_transfer: a leadership transfer request that waits for `guard_ticks` to reach zero.
+        guard_ticks: ticks until the skipped election timeout would have expired.
+        postponed_transfer: a leadership transfer request that is held until `guard_ticks` reaches zero.
     """
 
     def __init__(self) -> None:
@@ -93,7 +93,7 @@ def ignores(core: Core, request: Message) -> bool:
         # A failed early election leaves members without a leader. Regular candidates must still wait for the
         # election timeout.
         return early.guard_ticks > 0 and request.context != CAMPAIGN_TRANSFER
-    # If two members with equal logs send early pre-votes at the same time, the lower id wins.
+    # If two members with equal logs send early pre-votes at the same time, the lower ID wins.
     return (
         early.is_polling
         and request.type is MessageType.PRE_VOTE
@@ -103,6 +103,6 @@ def ignores(core: Core, request: Message) -> bool:
 
 
 def yield_turn(core: Core) -> None:
-    """Suspend this member's own early pre-vote after it has granted another candidate's."""
+    """Suspend this member's own early pre-vote, because it has granted a pre-vote to another candidate."""
     core.early.is_polling = False
     core.early.yield_ticks = YIELD_TICKS

@@ -151,7 +151,7 @@ def _handle_timeout_now(core: Core, message: Message) -> None:
 
 
 def _follow(core: Core, message: Message) -> None:
-    """Become a follower of the member that leads the current term."""
+    """Become a follower of the current term's leader."""
     core.become_follower(message.term, message.from_)
     follower.HANDLERS[message.type](core, message)
 

@@ -1,4 +1,4 @@
-"""Errors of the raft package. Internal bugs raise `AssertionError` instead."""
+"""Errors raised by the `raft` package. Internal bugs raise `AssertionError` instead."""
 
 
 class RaftError(Exception):
@@ -6,7 +6,7 @@ class RaftError(Exception):
 
 
 class ProposalDropped(RaftError):
-    """A proposal was rejected: no leader, a removed leader, or a leadership transfer."""
+    """A proposal was rejected: there is no leader, the leader was removed, or a transfer is in progress."""
 
 
 class MalformedMessage(RaftError):
@@ -20,6 +20,6 @@ class IllegalConfChange(RaftError):
 class LogDiverged(RaftError):
     """The log contradicts what a quorum has committed, so this member must stop.
 
-    The usual cause is a member that was restarted with its old id but without its data. The leader then
-    reports entries as committed that the member once acknowledged but no longer has.
+    The usual cause is a member that was restarted with its old ID but without its data. The leader then sends
+    a commit index that covers entries the member once acknowledged but no longer has.
     """

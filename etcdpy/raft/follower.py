@@ -78,7 +78,7 @@ def _restore(core: Core, message: Message) -> bool:
 
 
 def _forward(core: Core, message: Message) -> None:
-    """Forward a request to the leader. Without a leader it is dropped, and the caller has to retry."""
+    """Forward a request to the leader. If there is no leader, drop the request; the caller must retry."""
     if core.leader == 0:
         core.trace("not_forwarded", kind=message.type.name)
         return

@@ -1,6 +1,6 @@
 """Leader: proposals, replication, commitment, linearizable reads, heartbeats and leadership transfer.
 
-`maybe_commit` implements the commit rule. Members are visited in ascending id order, so that runs are
+`maybe_commit` implements the commit rule. Members are visited in ascending ID order, so that runs are
 deterministic.
 """
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from .core import Core, Handler
 
-# Maximum unacknowledged messages with compacted entries per follower. The entries are read on demand.
+# Maximum unacknowledged messages per follower when sending compacted entries, which are read on demand.
 COMPACTED_INFLIGHT_MAX: Final = 8
 
 
@@ -42,7 +42,7 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
 
 def _handle_propose(core: Core, message: Message) -> None:
     """Append proposals forwarded by a follower, and this member's own configuration changes."""
-    # Decode all configuration changes first, so that a malformed one raises before any state changes.
+    # Decode all configuration changes first, so that a malformed change raises before any state is modified.
     changes = [
         None if one.type is EntryType.NORMAL else codec.decode_conf_change(one.data)
         for one in message.entries
@@ -75,7 +75,7 @@ def _check_proposal(core: Core) -> None:
 
 
 def _conf_change_refusal(core: Core, change: ConfChange) -> str:
-    """Return why the change may not be appended now, or an empty string."""
+    """Return why the change cannot be appended now, or "" if it can."""
     if core.pending_conf_index > core.log.applied:
         return f"the change at {core.pending_conf_index} may not be applied yet ({core.log.applied} is)"
     try:
@@ -177,7 +177,7 @@ def _send_append(core: Core, to: int, progress: Progress, previous_term: int, en
 
 
 def next_lagging(core: Core) -> tuple[int, int] | None:
-    """Return the next follower that needs compacted entries (round-robin) and the index before them."""
+    """Return the next lagging follower (round-robin) and the index before the entries that it needs."""
     while core.lagging:
         to = core.lagging.pop(0)
         progress = core.tracker.progress_by_id.get(to)
@@ -234,7 +234,7 @@ def _handle_append_response(core: Core, message: Message) -> None:
 def _handle_rejection(core: Core, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term > 0:
-        # The follower's hint already skips its entries with higher terms. Skip the leader's likewise.
+        # The hint already skips follower entries with higher terms. Skip such entries in our log too.
         hint, _ = core.log.find_term_at_most(hint, message.log_term)
     if progress.maybe_decrease(message.index, hint):
         if progress.state is ProgressState.REPLICATE:
@@ -247,7 +247,7 @@ def _handle_acknowledgement(core: Core, message: Message, progress: Progress) ->
     if progress.state is ProgressState.PROBE:
         progress.become_replicate()
     elif progress.state is ProgressState.SNAPSHOT:
-        # Resume replication if our log continues from the follower's index, whichever snapshot it used.
+        # Resume replication if our log has the follower's next entry, whichever snapshot the follower used.
         if progress.match + 1 >= core.log.first_index:
             progress.become_replicate()
     else:
@@ -344,14 +344,14 @@ def _handle_heartbeat_response(core: Core, message: Message) -> None:
 
 def _handle_read_index(core: Core, message: Message) -> None:
     if core.log.term_at(core.log.committed) != core.term:
-        # Until its first commit in this term, the leader's commit index may lag that of earlier leaders.
+        # Until its first commit in this term, the leader's commit index may be behind an earlier leader's.
         core.postponed_reads.append(message)
         return
     _confirm_read(core, message)
 
 
 def _confirm_read(core: Core, request: Message) -> None:
-    """Confirm the leadership for a read with a heartbeat round, or at once if this is the only voter."""
+    """Confirm leadership for a read with a heartbeat round. A sole voter confirms it immediately."""
     if core.tracker.is_only_voter(core.id):
         _respond_to_read(core, request, core.log.committed)
         return

@@ -60,7 +60,7 @@ class Log:
         return self._entries[-1].term if self._entries else self.compacted_term
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry, None if it is compacted or does not exist yet. Index 0 has term 0."""
+        """Return an entry's term, or None if it is compacted or does not exist yet. Index 0 has term 0."""
         position = index - self.compacted_index
         if position == 0:
             return self.compacted_term
@@ -111,8 +111,8 @@ class Log:
         """Return (index, term) of the last entry at or below `index` whose term is at most `term`.
 
         The returned term is 0 if it is unknown. Both leader and follower call this after a rejected append.
-        Terms never decrease along a log, so all later entries conflict, and one round trip skips a whole term
-        instead of one entry.
+        Terms never decrease along a log, so all entries after the returned index conflict. One round trip can
+        therefore skip a whole term instead of a single entry.
         """
         while index > 0:
             found = self.term_at(index)

@@ -1,10 +1,10 @@
 """Raft's data types: entries, messages, configurations, and `Ready`, the output of `RawNode`.
 
-Thousands are created per second, so they are mutable dataclasses with slots: creating one costs a quarter as
-much as a protobuf message, and less than a frozen dataclass. Do not modify an object after passing it on.
+Thousands are created per second, so they are mutable dataclasses with slots. These are four times as fast to
+create as protobuf messages, and faster than frozen dataclasses. Do not modify an object after passing it on.
 `codec` converts them to and from raftpb bytes.
 
-Id 0 means no member. Index 0 is the position before the first entry.
+ID 0 means no member. Index 0 is the position before the first entry.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from typing import Final
 
 
 class EntryType(IntEnum):
-    """Type of a log entry. The values match raftpb, whose `EntryConfChangeV2` is refused by `codec`."""
+    """Type of a log entry. The values match raftpb. `codec` rejects raftpb's `EntryConfChangeV2`."""
 
     NORMAL = 0
     CONF_CHANGE = 1
@@ -159,7 +159,7 @@ class SoftState:
 
 @dataclass(slots=True)
 class ConfState:
-    """Cluster configuration, with ids in ascending order."""
+    """Cluster configuration, with IDs in ascending order."""
 
     voters: list[int] = field(default_factory=list)
     learners: list[int] = field(default_factory=list)

@@ -53,7 +53,7 @@ class FollowerStatus:
 
 @dataclass(slots=True, frozen=True)
 class Status:
-    """State of a member. Only a leader fills `progress_by_id`."""
+    """State of a member. `progress_by_id` is empty unless the member is the leader."""
 
     id: int
     term: int
@@ -85,9 +85,9 @@ class RawNode:
         Args:
             snapshot: the newest snapshot. Its data may be missing.
             entries: the entries after the snapshot.
-            applied: index of the last entry in the store. Entries up to it are not returned again, unless
-                they are after the saved commit index, which is not fsynced and may be lower. Only a quorum
-                can confirm such entries.
+            applied: index of the last entry in the store. Entries up to it are normally not returned again.
+                However, the saved commit index is not fsynced and may be lower. Entries after that index are
+                returned again once a quorum has confirmed them.
             conf_state: the configuration as of `applied`. Required if `applied` is after the snapshot.
         """
         hard_state = hard_state or HardState()
@@ -127,7 +127,7 @@ class RawNode:
             core.trace("dropped_proposal", from_=message.from_, reason=str(reason))
 
     def propose(self, datas: Sequence[bytes]) -> None:
-        """Propose entries, all or none.
+        """Propose entries. Either all are accepted or none are.
 
         Raises:
             ProposalDropped: no leader can accept them now.
@@ -151,7 +151,7 @@ class RawNode:
     def apply_conf_change(self, change: ConfChange) -> ConfState:
         """Apply a committed configuration change and return the new configuration.
 
-        Call this when its entry is applied. A change with node id 0 has no effect.
+        Call this when its entry is applied. A change with node ID 0 has no effect.
         """
         core = self._core
         core.switch_configuration(change_configuration(core.tracker, change, core.log.last_index))
@@ -165,7 +165,7 @@ class RawNode:
         self._core.step(Message(MessageType.READ_INDEX, entries=[Entry(0, 0, EntryType.NORMAL, context)]))
 
     def read_index_alone(self) -> int:
-        """Return the read index at once if this leader is the only voter. 0 means use `read_index`."""
+        """Return the read index if this leader is the only voter. If this returns 0, use `read_index`."""
         core, log = self._core, self._core.log
         if core.role is not Role.LEADER or not core.tracker.is_only_voter(core.id):
             return 0
@@ -180,7 +180,7 @@ class RawNode:
         self._core.step(Message(MessageType.FORGET_LEADER))
 
     def report_leader_gone(self, is_gone: bool) -> None:
-        """Report whether the leader's process is gone. Call it before ticks and early vote requests."""
+        """Report whether the leader's process is gone. Call this before each tick and early vote request."""
         early_election.report(self._core, is_gone)
 
     def report_unreachable(self, id_: int) -> None:
@@ -233,8 +233,9 @@ class RawNode:
         old = self._hard_state
         if log.committed != old.commit or core.term != old.term or core.vote != old.vote:
             # Outgoing messages rely on the term and vote, so changes to them need an fsync. The commit index
-            # does not, because the next leader resends it. The exception is a committed configuration change:
-            # if it were lost, then after two more changes the old and new majorities might not overlap.
+            # needs none, as the next leader resends it. The exception is the commit of a configuration
+            # change: if it were lost, then after two more changes the old and new majorities might not
+            # overlap.
             ready.must_sync = (
                 ready.must_sync
                 or core.term != old.term
@@ -285,7 +286,7 @@ class RawNode:
 
     @property
     def has_compacted_entries(self) -> bool:
-        """Whether lagging followers are sent compacted entries before they are sent a snapshot."""
+        """Whether the leader tries sending compacted entries before it falls back to a snapshot."""
         return self._core.config.has_compacted_entries
 
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes = b"") -> Snapshot:
@@ -307,9 +308,10 @@ class RawNode:
             core.log.compact_to(index)
 
     def next_lagging_follower(self) -> tuple[int, int] | None:
-        """Return the id of a follower that needs compacted entries, and the index just before those entries.
+        """Return the ID of a follower that needs compacted entries, and the index just before those entries.
 
-        The caller may follow up with `send_compacted_entries` or `send_snapshot`, before any other input.
+        The caller may follow up with `send_compacted_entries` or `send_snapshot`, but must do so before
+        passing any other input to the node.
         """
         return leader.next_lagging(self._core)
 

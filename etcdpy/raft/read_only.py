@@ -17,7 +17,7 @@ CONTEXT_BYTES: Final = 8
 
 @dataclass(slots=True)
 class PendingRead:
-    """A waiting read: its request, its read index, and the first heartbeat round started after it."""
+    """A waiting read: its request, its read index, and the first heartbeat round after it arrived."""
 
     request: Message
     index: int

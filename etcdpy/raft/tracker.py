@@ -16,7 +16,7 @@ class VoteResult(IntEnum):
 
 
 class ProgressState(IntEnum):
-    """How a leader sends entries to a follower, see `Progress`."""
+    """How a leader sends entries to a follower (see `Progress`)."""
 
     PROBE = 0
     REPLICATE = 1
@@ -36,7 +36,7 @@ class ProgressTracker:
         self._inflight_messages_max = inflight_messages_max
         self.voters = set(state.voters)
         self.learners = set(state.learners)
-        self.progress_by_id: dict[int, Progress] = {}  # in ascending order of id
+        self.progress_by_id: dict[int, Progress] = {}  # in ascending ID order
         for id_ in sorted(self.voters | self.learners):
             self.add_progress(id_, last_index)
         self.check_invariants()
@@ -96,7 +96,7 @@ def majority_index(matches: list[int]) -> int:
 
 
 class Progress:
-    """A leader's view of one member: `match` is its last known matching entry, `next` the next one to send.
+    """A leader's view of one member: the last index known to match (`match`) and the next to send (`next`).
 
     - *probe*: the leader has not yet found where the logs match. It sends one append at a time, and `next`
       does not change until the response arrives.

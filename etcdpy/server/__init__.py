@@ -16,14 +16,14 @@
     space/                      the quota, full disks and defragmentation
     startup/                    opens or creates the data directory
 
-`Member` refers to nothing that is built on it. Tasks use the member or parts of it, `RaftLoop` calls the
-tasks, and `Runtime` creates them all. The invariants are:
+Dependencies go one way: `RaftLoop` calls the tasks, and the tasks use `Member` or its parts. `Member` does
+not refer back to either. `Runtime` creates them all. The invariants are:
 
 - Everything runs on one event loop, and nothing here opens a socket. Threads get jobs that share no state.
 - A follower acknowledges entries only after saving them. Entries are applied once each, in log order.
 - A proposal's callback is called exactly once. No proposal is retried, since it could be applied twice.
-- A received snapshot replaces `Member.state`, so nothing keeps a store from one callback to the next without
-  checking that it is still current.
+- A received snapshot replaces `Member.state`, so code that keeps a store across callbacks must check that the
+  store is still current.
 - An unexpected exception in a callback stops the member (`Member.run`). A restart recovers from the WAL.
 
 Start with `member.py`, then `raft_loop.py`.

@@ -1,7 +1,7 @@
-"""Records a member's backup settings, and detects protections that the current flags have dropped.
+"""Records a member's backup settings, and detects when it is restarted without a backup flag it had before.
 
-This module is outside the `backup` package, which a member without `--backup-url` does not load. The settings
-are stored in the `identity` bucket, which is excluded from snapshots and hashes.
+This module is outside the `backup` package because a member without `--backup-url` does not load that
+package. The settings are stored in the `identity` bucket, which is excluded from snapshots and hashes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ORIGIN_KEY: Final = b"backup_origin"
 SETTINGS_KEY: Final = b"backup_settings"
 _ORIGIN: Final = Struct(">16sQ")
 _SETTINGS: Final = Struct(">?d")
-# The warning to log for each dropped backup flag.
+# The warning to log for each backup flag that is no longer set.
 WARNINGS: Final = {
     "backup-url": "no backup is made, although this member's data or settings had one; "
     "set --backup-url, or --backup-url=none to confirm",
@@ -78,9 +78,9 @@ class Settings(NamedTuple):
 
 
 def lost_protections(config: Config, backend: Backend | None) -> Iterator[str]:
-    """Yield the backup flags that were dropped or whose environment variables are empty.
+    """Yield the backup flags that are no longer set or whose environment variables are empty.
 
-    Dropped flags are detected by comparing `config` with the settings stored in `backend`.
+    Missing flags are detected by comparing `config` with the settings stored in `backend`.
     """
     if not config.backup_url:
         had_backup = backend is not None and any(
@@ -101,7 +101,7 @@ def lost_protections(config: Config, backend: Backend | None) -> Iterator[str]:
 
 
 def protection_family(flags: Container[str]) -> Family:
-    """Return the metric that reports which backup flags were dropped."""
+    """Return the metric that reports which backup flags are no longer set."""
     lost = family("etcdpy_backup_protection_lost")
     for flag in WARNINGS:
         lost.add(int(flag in flags), labels(flag=flag))

@@ -1,8 +1,8 @@
-"""A fair queue for expensive work that needs no credentials: password hashing and TLS handshakes.
+"""A fair queue for expensive work that anyone can trigger without logging in: bcrypt and TLS handshakes.
 
 Callers are grouped by a path of keys, for example address, user name and connection. At each level the groups
-are served round-robin, and a group that has not been served yet goes first. A flood therefore mostly delays
-its own sender.
+are served round-robin, and a group that has not been served yet goes first. A caller that floods the queue
+therefore mostly delays itself.
 
 Under overload, the newest groups go first. With FIFO order, each caller would be served just as it times out,
 and none would get a result. Every few turns, the oldest group is served, so that callers with long timeouts

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 # How long a member keeps running after applying its own removal. This lets it respond to the client that
 # removed it, and lets its peers learn that the removal is committed.
 REMOVED_STOP_DELAY_S: Final = 1.0
-# Request kinds whose response can be much more expensive to build than their writes.
+# Request kinds for which building the response can cost much more than performing the writes.
 _READING_KINDS: Final = frozenset({"txn", "delete_range"})
 # Each 4 KiB of entry data counts as one extra row in the step budget.
 _ROW_BYTES_SHIFT: Final = 12
@@ -72,8 +72,8 @@ class CommittedEntries:
         self.rows_left = member.scheduler.rows_max
         self._awaits_flush = False
         self._may_derive_history = True  # cached, so that later batches skip a lookup in uncompiled code
-        # The backend already contains the entries up to this index. After a restart, they only advance the
-        # applied index.
+        # The backend already contains the entries up to this index. Replaying them after a restart only
+        # advances the applied index.
         self._covered_index = member.state.backend.consistent_index
 
     def add(self, entries: Sequence[Entry]) -> None:
@@ -122,7 +122,7 @@ class CommittedEntries:
                 member.applied_term = entry.term
         finally:  # also runs if an entry fails, because the backend contains the earlier ones
             if member.applied_index > self._covered_index:
-                # While a restart replays covered entries, the backend is ahead of the applied index. Its
+                # During the replay after a restart, the backend is ahead of the applied index. The backend's
                 # consistent index must not move back, or entries would be applied twice after the next crash.
                 member.state.backend.set_consistent(member.applied_index, member.applied_term)
         if member.state.hub.pending_revisions:
@@ -183,7 +183,7 @@ class CommittedEntries:
         return result is not None
 
     def _flush(self) -> None:
-        """Flush the earlier entries before a large entry starts staging, then resume that entry."""
+        """Flush earlier entries before a large entry is staged, then resume the large entry."""
         member = self._member
         backend = member.state.backend
 
@@ -199,7 +199,7 @@ class CommittedEntries:
         backend.flush_before_staging(flushed)
 
     def _answer(self, entry: Entry, kind: str, request: Any, result: Result) -> None:
-        """Pass a result to the proposal that waits for it, if there is one."""
+        """Pass a result to the pending proposal for this entry, if there is one."""
         member = self._member
         proposal = self._pending.take(entry.data)
         if proposal is not None:
@@ -226,8 +226,7 @@ class CommittedEntries:
         proposal = self._pending.take(entry.data)
         error: Exception | None = None
         if is_covered:
-            # Raft started with the configuration that already includes this change. Node ID 0 makes it a
-            # no-op.
+            # Raft's initial configuration already includes this change. Node ID 0 makes it a no-op.
             change = replace(change, node_id=0)
         else:
             try:

@@ -66,7 +66,7 @@ class WatchTimes:
         controls_s: responses to create and cancel requests.
         responses_s: responses with events or a revision.
         events_s: like `responses_s`, but divided by the number of events.
-        intervals_s: finding the watchers that are due for a progress response, per stream and interval.
+        intervals_s: time to find the watchers that are due for a progress response, per stream and interval.
     """
 
     def __init__(self) -> None:

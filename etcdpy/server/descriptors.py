@@ -6,11 +6,11 @@ import resource
 
 # Reserved for logs, peers and snapshots, as in etcd.
 RESERVED_DESCRIPTORS = 150
-# Peer connections within `RESERVED_DESCRIPTORS`. Raft needs at most eight per peer: two streams, four
-# pipeline workers, a probe and a snapshot.
+# How many of the `RESERVED_DESCRIPTORS` are for peer connections. Raft needs at most eight per peer: two
+# streams, four pipeline workers, a probe and a snapshot.
 PEER_CONNECTIONS_MIN = 100
-# Forwarded requests get a quarter of the descriptors above `_SMALL_LIMIT`, up to this number. An etcd
-# follower opens one connection per concurrent lease renewal, and keeps up to 1,024 open.
+# Maximum number of connections for forwarded requests. They get a quarter of the descriptors above
+# `_SMALL_LIMIT`. An etcd follower opens one per concurrent lease renewal, and keeps up to 1,024 open.
 FORWARDING_CONNECTIONS_MAX = 4096
 _SMALL_LIMIT = 1024
 

@@ -1,8 +1,9 @@
 """Handles client requests to validate, enable or cancel a downgrade by one minor version.
 
-An enabled downgrade is a job in the replicated state. While it exists, the leader lowers the cluster version
-(`background.cluster_version`), so that members of the older release can join. The leader removes the job when
-all members run that release. As in etcd 3.6, requests are checked after a linearizable read.
+Enabling a downgrade stores a downgrade job in the replicated state. While the job exists, the leader lowers
+the cluster version (`background.cluster_version`), so that members running the older release can join. The
+leader removes the job when all members run that release. As in etcd 3.6, requests are checked after a
+linearizable read.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Errors with which a member rejects requests, named as in etcd, and fatal errors that stop a member.
+"""Errors for rejected requests, named as in etcd, and fatal errors that stop a member.
 
 `etcdpy.api.rpc.grpc.errors` maps them to gRPC codes and messages. The classes have no attributes. An error
 raised while applying an entry is the same on every member, and is returned in the request's `Result`.
@@ -6,7 +6,7 @@ raised while applying an entry is the same on every member, and is returned in t
 
 
 class ServerError(Exception):
-    """Base class for errors with which a member rejects a request."""
+    """Base class for the errors that a member uses to reject a request."""
 
 
 class InvalidRequest(ServerError):
@@ -50,11 +50,11 @@ class InvalidClientApiVersion(InvalidRequest):
 
 
 class RequestTooLarge(ServerError):
-    """The raft request would be larger than `--max-request-bytes`."""
+    """The Raft request would be larger than `--max-request-bytes`."""
 
 
 class TooManyRequests(ServerError):
-    """Too many committed entries have not been applied yet."""
+    """Too many committed entries are waiting to be applied."""
 
 
 class NoSpace(ServerError):
@@ -120,11 +120,11 @@ class TimeoutLeaderTransfer(Timeout):
 
 
 class CallerCanceled(ServerError):
-    """The client cancelled the request before raft accepted it."""
+    """The client cancelled the request before Raft accepted it."""
 
 
 class CallerDeadline(ServerError):
-    """The client's deadline passed before raft accepted the request."""
+    """The client's deadline passed before Raft accepted the request."""
 
 
 class NotSupportedForLearner(ServerError):
@@ -148,7 +148,7 @@ class MemberNotEnoughStarted(ServerError):
 
 
 class MemberBadUrls(ServerError):
-    """A membership change has no peer URL or an invalid one."""
+    """A membership change has a missing or invalid peer URL."""
 
 
 class LearnerNotReady(ServerError):
@@ -156,7 +156,7 @@ class LearnerNotReady(ServerError):
 
 
 class WrongDowngradeVersionFormat(ServerError):
-    """The downgrade target is not a version."""
+    """The downgrade target is not a valid version number."""
 
 
 class InvalidDowngradeTargetVersion(ServerError):

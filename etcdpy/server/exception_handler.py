@@ -1,8 +1,8 @@
 """Handles uncaught exceptions, Python warnings and failed memory allocations.
 
-Exceptions and warnings are written to the member's log. If the process stays out of memory, it exits: every
-callback would fail from then on, and a member that looks alive but serves no requests is worse than one that
-is down. No data is lost, because every acknowledged write is in the WAL.
+Exceptions and warnings are written to the member's log. If the process stays out of memory, it exits.
+Otherwise every callback would fail, and a member that looks alive but serves no requests is worse than a
+member that is down. No data is lost, because every acknowledged write is in the WAL.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.server.member import Member
 
-# Emergency memory, released when an allocation fails so that the connection can be closed and a last log line
-# written. `bytes` does not touch the pages, so the reserve only costs address space.
+# Emergency memory reserve. It is released when an allocation fails, to leave enough memory for closing the
+# connection and logging. `bytes` does not touch the pages, so the reserve only costs address space.
 RESERVE_BYTES = 4 << 20
 # The process exits if it cannot allocate this many bytes.
 NEEDED_BYTES = 8 << 20
-# Time allowed for closing the connection with the oversized request and freeing its buffers.
+# Time allowed for closing the connection that sent the oversized request, and for freeing its buffers.
 CLOSING_S = 0.05
 EXIT_FAILURE = 1
 
@@ -75,7 +75,7 @@ class ExceptionHandler:
 
 
 class _LogHandler(logging.Handler):
-    """Writes records of Python's `logging` to a member's log."""
+    """Writes records from Python's `logging` module to a member's log."""
 
     def __init__(self, log: Logger) -> None:
         super().__init__(logging.WARNING)

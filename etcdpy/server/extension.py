@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class CorruptExtension(Exception):
-    """The data of the extension in the backend cannot be decoded."""
+    """The extension's data in the backend cannot be decoded."""
 
 
 class Extension:
@@ -42,11 +42,11 @@ class Extension:
         return Result(error=NotSupported(request.Method))
 
     def due_entry(self, now: float) -> Callable[[int], bytes] | None:
-        """Return a function that builds an entry from a request ID if the leader must propose one now."""
+        """If the leader must propose an entry now, return a function that builds it from a request ID."""
         return None
 
     def snapshot_data(self) -> bytes:
-        """Return the data of a raft snapshot: the membership, and everything that the extension stores."""
+        """Return the data for a Raft snapshot: the membership, and everything that the extension stores."""
         return dump_store(self._membership.state())
 
     @staticmethod

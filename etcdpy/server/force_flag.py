@@ -1,6 +1,6 @@
 """Detects a `--force-new-cluster` flag that was left in a member's settings.
 
-At each startup, the flag removes all other members, which discards the writes that this member has missed. A
+At each startup, the flag removes all other members, so any writes that this member has missed are lost. A
 marker file in the WAL directory records that the previous startup used the flag. If the marker exists, the
 member checks with the other voters before it forces a new cluster again (`join.force_check`).
 """
@@ -19,8 +19,7 @@ if TYPE_CHECKING:
 
 # Marker file in the WAL directory: the previous startup used the flag.
 FORCED_NAME = "forced"
-# Marker file in the data directory: a startup script has set the flag for one startup only
-# (`deploy/kubernetes`).
+# Marker file in the data directory: a script (`deploy/kubernetes`) set the flag for one startup only.
 ONCE_NAME = "force-new-cluster.once"
 WARNING_INTERVAL_S = 60.0
 
@@ -35,7 +34,7 @@ def is_repeated(config: Config, files: wal.Files, wal_dir: Path) -> bool:
 
 
 class ForceFlag:
-    """Records the flag at startup, and warns while it puts other members at risk.
+    """Records at startup whether the flag is set, and warns while the flag puts other members at risk.
 
     Attributes:
         is_left_set: whether the flag will probably still be set at the next startup.

@@ -1,8 +1,8 @@
-"""Buffers the proposals that followers forward during a leader change, which Raft would otherwise drop.
+"""Buffers proposals that followers forward during a leader change. Raft would otherwise drop them.
 
-A leader accepts no proposals while it transfers leadership, and briefly has no leader afterwards. Followers
-find out later. Proposals that they forward in the meantime wait here and then go to the new leader. The
-buffer holds the only copy of each proposal, so it is still applied at most once.
+A leader accepts no proposals while it transfers leadership, and afterwards it briefly knows of no leader.
+Followers learn about the change later. Proposals that they forward in the meantime wait here and then go to
+the new leader. The buffer holds the only copy of each proposal, so each is still applied at most once.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Message
     from etcdpy.raft.raw_node import RawNode
 
-# Buffer size limit. Further proposals are dropped while the buffer is full.
+# Further proposals are dropped once the buffer exceeds this size.
 HELD_BYTES_MAX: Final = 64 << 20
 
 

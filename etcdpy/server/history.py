@@ -71,7 +71,7 @@ class History:
         elif required_index == snapshot_index:
             self._learn(stored_id)
 
-    # Learning the id.
+    # Learning the ID.
 
     def derive(self, committed: Iterable[Entry]) -> None:
         """Derive the ID from the first normal entry with data. Call this before applying the entries."""
@@ -82,9 +82,9 @@ class History:
                 return
 
     def verify(self, log: Iterable[Entry]) -> None:
-        """Discard the stored ID unless it matches `log`, which must start at its bootstrap or restore.
+        """Discard the stored ID unless it matches `log`. The log must start at the bootstrap or restore.
 
-        A stale ID file is left behind if a restored directory is copied over the old one.
+        A stale ID file is left behind if a restored directory is copied over the old directory.
         """
         first = next(filter(is_request, log), None)
         if self.id and (first is None or _digest(first) != self.id):
@@ -100,7 +100,7 @@ class History:
                 self._write(history_id, snapshot_index)  # in case a restart completes the install
 
     def snapshot_installed(self, index: int) -> None:
-        """Adopt the history ID that came with a snapshot. If there was none, keep the current ID."""
+        """Adopt the history ID that came with a snapshot. If the snapshot had none, keep the current ID."""
         self.is_deriving = False
         self._learn(self._offered.get(index, self.id))
         self._offered = {later: value for later, value in self._offered.items() if later > index}
@@ -116,7 +116,7 @@ class History:
     # Peers.
 
     def report_peer(self, member_id: int, history_id: int) -> None:
-        """Record the history id of a peer, and log a new conflict."""
+        """Record a peer's history ID, and log an error if this reveals a new conflict."""
         if not is_foreign(self.id, history_id):
             self.foreign.pop(member_id, None)
         elif self.foreign.get(member_id) != history_id:
@@ -165,7 +165,7 @@ class History:
         return history_id, index
 
     def _write(self, history_id: int, required_index: int = 0) -> bool:
-        """Store an ID and return whether that succeeded. A full disk must not block applying entries."""
+        """Store an ID and return whether that succeeded. A full disk must not stop entries being applied."""
         try:
             wal.replace_file(self._files, self._path, _encode(history_id, required_index))
         except OSError as error:
@@ -175,7 +175,7 @@ class History:
 
 
 def is_foreign(own_id: int, other_id: int) -> bool:
-    """Return whether two history ids are both known and differ."""
+    """Return whether two history IDs are both known and differ."""
     return own_id != other_id and NO_HISTORY not in (own_id, other_id)
 
 

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 # Memory overhead per queued proposal: the RPC, its callbacks and the `PendingProposal`.
 PROPOSAL_OVERHEAD_BYTES: Final = 1024
-# A larger backlog is passed to Raft in batches of this size, one at a time. A follower forwards each batch in
-# one message, which must fit the peer port's size limit.
+# A backlog above this size is passed to Raft one batch at a time, with about this many bytes per batch. A
+# follower forwards each batch in one message, which must fit within the peer port's size limit.
 PART_BYTES: Final = 16 << 20
 
 
@@ -38,10 +38,10 @@ class AcceptingTerm:
 
 
 class Inbox:
-    """Entry data in proposal order, which is also the order in which the proposals time out.
+    """The queue of proposals for Raft. Proposals time out in the order in which they were queued.
 
     Attributes:
-        pending: all proposals that wait for their result, whether or not Raft has accepted them.
+        pending: all proposals awaiting a result, whether or not Raft has accepted them.
         terms: the terms in which Raft accepted proposals, oldest first (see `server.lost_proposals`).
         requests: normal entries, which any leader may append.
         decisions: (term, data) pairs that may only be appended while this member is the leader of that term.
@@ -65,7 +65,7 @@ class Inbox:
         self.request_bytes += len(data) + PROPOSAL_OVERHEAD_BYTES
 
     def propose_requests(self) -> None:
-        """Pass the requests to Raft. They stay queued if Raft drops them, as during a leader change."""
+        """Pass the requests to Raft. They stay queued if Raft drops them, e.g. during a leader change."""
         if self._part_end:
             if self._part_end in self.pending:
                 return
@@ -89,7 +89,7 @@ class Inbox:
         part: list[bytes] = []
         size = 0
         for data in self.requests:
-            # Do not split a repeated login from its copies, which are not in `_pending`.
+            # Keep a repeated login in the same batch as its copies. The copies are not in `pending`.
             if size >= PART_BYTES and part[-1] in self.pending and data in self.pending:
                 break
             part.append(data)
@@ -97,7 +97,7 @@ class Inbox:
         return part
 
     def propose_changes(self) -> None:
-        """Pass the configuration changes to Raft until it drops one."""
+        """Pass the configuration changes to Raft, stopping at the first change that Raft drops."""
         try:
             for data, change in list(self.changes.items()):
                 self._node.propose_conf_change(change)
@@ -128,7 +128,7 @@ class Inbox:
             self.terms.append(AcceptingTerm(term, self._node.leader, self._clock()))
 
     def withdraw(self, data: bytes) -> bool:
-        """Remove the oldest pending proposal if it is still queued, and return whether it was."""
+        """Remove the oldest pending proposal from the queue. Return False if it was no longer queued."""
         was_waiting = False
         for copy in repeat_login(data):
             if self.requests and self.requests[0] == copy:

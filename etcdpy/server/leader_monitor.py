@@ -1,4 +1,7 @@
-"""Detects that the leader's process has died, so that Raft can elect early (`raft.early_election`)."""
+"""Detects that the leader's process has died, so that Raft can hold an early election.
+
+See `raft.early_election`.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,8 @@ if TYPE_CHECKING:
     from etcdpy.raft.raw_node import RawNode
     from etcdpy.server.peers import Connections
 
-# The leader must also be silent for this many heartbeat intervals. A refused connection is not enough,
-# because the leader may still reach this member.
+# Heartbeat intervals without a message from the leader before it counts as dead. A refused connection alone
+# is not enough, because the leader may still be able to reach this member.
 SILENT_HEARTBEATS: Final = 2
 
 
@@ -32,8 +35,8 @@ class LeaderMonitor:
         self._leader = 0  # the leader as of the last `report`
 
     def received(self, message: Message) -> None:
-        """Record a message, before raft processes it."""
-        # The second condition covers a new leader, which `_leader` only reflects after the next `report`.
+        """Record the arrival of a message. Called before Raft processes the message."""
+        # The second condition covers a new leader, because `_leader` is not updated until the next `report`.
         if message.from_ == self._leader or (
             message.type in LEADER_TYPES and message.term >= self._node.term
         ):

@@ -36,8 +36,8 @@ class ReadQueue:
     """Tracks linearizable reads from their arrival until their read index has been applied.
 
     Attributes:
-        arrived: readers that wait for the next round.
-        confirmed: (index, readers) pairs that wait for the index to be applied.
+        arrived: readers waiting for the next round.
+        confirmed: (index, readers) pairs waiting for the index to be applied.
         slow: number of read index retries.
         failed: number of rounds that timed out.
     """

@@ -1,7 +1,7 @@
-"""Fails proposals that have timed out, or that were lost in a leader change and need not time out.
+"""Fails proposals that have timed out, and fails proposals early if they were lost in a leader change.
 
 A proposal that Raft accepted in an earlier term is either in the log before the new leader's first entry, or
-not in the log at all. It is therefore lost if it is still pending after this member has applied that entry.
+not in the log at all. If it is still pending after this member has applied that first entry, it is lost.
 There is one exception: a former leader that is still running forwards late proposals, for example after a
 leadership transfer. Proposals sent to such a leader get a grace period. No proposal is ever retried, because
 it could be applied twice.

@@ -1,9 +1,9 @@
-"""A cluster member: its Raft node, its replicated state, and the requests that wait for Raft.
+"""A cluster member: its Raft node, its replicated state, and the requests that are waiting for Raft.
 
 Requests arrive through `propose` and `confirm_read`, which queue them and wake the Raft loop
 (`server.raft_loop`). The loop passes them to Raft and applies the committed entries.
 
-A member refers to nothing that is built on it: not to the loop, the background tasks or the peers.
+A member holds no references to the Raft loop, the background tasks or the peers.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Wakeup:
 
     Attributes:
         is_scheduled: whether a loop turn is scheduled and has not begun.
-        is_saving: whether a save is in progress. A turn follows it anyway.
+        is_saving: whether a save is in progress. A turn always follows a save, so no wakeup is needed.
     """
 
     def __init__(self) -> None:
@@ -76,7 +76,7 @@ class Wakeup:
         self._schedule_turn = schedule_turn
 
     def wake(self) -> None:
-        """Schedule a turn. It runs after all available requests are read, so they share one batch."""
+        """Schedule a turn. It runs after all available requests have been read, so they share one batch."""
         if not self.is_scheduled and not self.is_saving and self._schedule_turn is not None:
             self.is_scheduled = True
             self._schedule_turn()
@@ -143,7 +143,7 @@ class Member:
 
     @property
     def leader_id(self) -> int:
-        """Member id of the leader; 0 if none is known."""
+        """The leader's member ID, or 0 if no leader is known."""
         return self.node.leader
 
     @property
@@ -162,9 +162,9 @@ class Member:
     def is_confirmed_leader(self) -> bool:
         """Whether this member is the leader and any successor will honor a lease renewal confirmed now.
 
-        This is false during a leadership transfer, because the target may take over at any later time. If the
-        target is a Go member, a renewal there cancels the lease extension that was meant to cover this
-        member's renewals.
+        This is false during a leadership transfer, because the target may take over at any time. A new leader
+        extends all leases to cover this member's renewals, but a Go member cancels the extension of a lease
+        when it renews that lease itself.
         """
         return self.node.is_leader_without_transfer and self.quorum_contact.is_recent()
 
@@ -172,9 +172,9 @@ class Member:
     def lease_extension_s(self) -> float:
         """The time that a new leader adds to all leases, because the old leader may still renew them.
 
-        A deposed leader of this release stops renewing within one election timeout (`server.quorum_contact`).
-        etcd and earlier etcdpy releases take two. In a normal (not early) election, one timeout has already
-        passed.
+        A deposed leader running this release stops renewing within one election timeout
+        (`server.quorum_contact`). etcd and earlier etcdpy releases need two timeouts. In a normal (not early)
+        election, one timeout has already passed.
         """
         return (2 if self.node.is_elected_early else 1) * self.config.election_timeout_ms / 1000
 
@@ -199,7 +199,7 @@ class Member:
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
-        # Revocations may bypass the limit, because unrevoked leases hold memory and keys that add to the
+        # Revocations may bypass the limit, because unrevoked leases and their keys use memory and add to the
         # load.
         if (
             self.inbox.request_bytes > WAITING_BYTES_MAX
@@ -264,9 +264,10 @@ class Member:
         self.wakeup.wake()
 
     def propose_conf_change(self, change: ConfChange, done: Done) -> None:
-        """Propose a configuration change. `done` is called when it is applied, rejected or timed out.
+        """Propose a configuration change. `done` is called when it is applied, is rejected or times out.
 
-        The leader silently drops a change while an earlier change is unapplied. The dropped change times out.
+        The leader silently drops a change if an earlier change has not been applied yet. The dropped change
+        then times out.
         """
         if self.is_stopped:
             done(Result(error=Stopped()))
@@ -279,13 +280,13 @@ class Member:
 
     @property
     def led_term(self) -> int:
-        """The term in which this member is the leader; 0 if it is not."""
+        """The current term if this member is the leader, otherwise 0."""
         return self.node.term if self.node.role is Role.LEADER else 0
 
     # Reads.
 
     def confirm_read(self, done: ReadDone) -> None:
-        """Call `done(None)` once the local state can serve a linearizable read, or `done(error)`."""
+        """Call `done(None)` once the local state can serve a linearizable read, or `done(error)` on error."""
         if self.is_stopped:
             done(Stopped())
             return
@@ -304,7 +305,7 @@ class Member:
         self.wakeup.wake()
 
     def when_caught_up(self, done: ReadDone) -> None:
-        """Call `done(None)` once all currently committed entries are applied, or `done(error)`."""
+        """Call `done(None)` once all currently committed entries are applied, or `done(error)` on error."""
         if self.is_stopped:
             done(Stopped())
         elif self.applied_index >= self.node.commit:
@@ -353,8 +354,8 @@ class Member:
         except UnreadableEntry as error:
             self.fail("failed to apply a committed entry", error)
         except Exception as error:
-            # The unflushed batch may hold a partly applied entry, so it must not be written. The WAL has the
-            # entry.
+            # The unflushed batch may hold a partly applied entry, so it must not be written. The entry is
+            # safe in the WAL.
             self.state.backend.stop_writing()
             if self.fail_if_damaged(error):
                 return
@@ -363,7 +364,7 @@ class Member:
             raise
 
     def fail_if_damaged(self, error: Exception) -> bool:
-        """Stop the member if an error shows that the database is unreadable, and return whether it does.
+        """Stop the member and return True if an error shows that the database is unreadable.
 
         The error may also come from a client RPC.
         """

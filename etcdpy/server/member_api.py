@@ -1,6 +1,6 @@
 """Implements `rpc.grpc.member_view`, the interface through which client services use a member.
 
-Operations that another class implements completely are attributes bound to its methods, which saves a call.
+Operations that only delegate to another class are stored as bound methods, which saves a function call.
 """
 
 from __future__ import annotations
@@ -132,8 +132,8 @@ class MemberApi:
     def _check_volumes(self, kind: str, data: bytes, info: AuthInfo) -> None:
         """Raise NoSpace if a request does not fit on the volumes. This may propose the NOSPACE alarm.
 
-        Permissions are checked first, and fail with the same error as at apply time. An unauthorized caller
-        must not be able to raise the alarm or to fill the WAL with rejected entries.
+        Permissions are checked first, and a failed check raises the same error as at apply time. An
+        unauthorized caller must not be able to raise the alarm or to fill the WAL with rejected entries.
         """
         state = self.state
         request_kind, request = state.applier.kinds[kind], decode_body(kind, data)
@@ -221,8 +221,8 @@ class MemberApi:
 
         A newly elected leader first waits until it has applied its first entry, which sets the lease
         deadlines. A leader without recent quorum contact first confirms its leadership, because it may have
-        been replaced. However long the confirmation takes, it proves that any successor is elected after the
-        request was sent.
+        been replaced. Even a slow confirmation proves that no successor had been elected when the request was
+        sent.
         """
         member = self._member
 
@@ -252,14 +252,14 @@ class MemberApi:
         elif lease is not None and not lease.has_expired:
             self._renew_checkpointed(lease_id, done, otherwise)
         elif lease is not None:
-            # Wait for the revocation. If the leader changes first, the revocation fails and the lease lives
-            # on.
+            # Wait for the revocation. If the leader changes first, the revocation fails and the lease
+            # survives.
             lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
         elif is_caught_up:
             done(Result(error=LeaseNotFound(f"lease {lease_id:x} not found")))
         else:
-            # Confirm before reporting "not found": clients abandon such a lease, and a newer leader may have
-            # granted it.
+            # Confirm with a quorum before reporting "not found". A newer leader may have granted the lease,
+            # and clients give up on a lease after this error.
             retry = partial(self._renew_lease, lease_id, done, otherwise, True)
             member.confirm_read(on_success(partial(self.at_leader, retry, otherwise, done), done))
 
@@ -284,7 +284,7 @@ class MemberApi:
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         if self._member.is_leader:
-            # Confirm first, because a newer leader may have granted or revoked the lease.
+            # Confirm leadership first, because a newer leader may have granted or revoked the lease.
             self._member.confirm_read(on_success(partial(self._look_up_lease, request, done), done))
         else:
             self._forwarding.lease_time_to_live(request, done)

@@ -1,8 +1,8 @@
 """Adds, removes, updates and promotes members: runs etcd's checks, then proposes the change.
 
 The checks protect the quorum. They depend on this member's view of which members have started and are
-connected, so they only run locally. Checks of the membership itself are repeated on every member when the
-entry is applied.
+connected, so they only run locally. Checks that depend only on the member list are repeated on every member
+when the entry is applied.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ _REASONS: dict[type[Exception], str] = {
 
 
 def member_messages(members: Iterable[MemberRecord]) -> list[pb.Member]:
-    """Convert members to the messages of the Cluster service."""
+    """Convert members to the protobuf messages that the Cluster service returns."""
     return [
         pb.Member(
             ID=member.id,
@@ -85,7 +85,7 @@ class Reconfiguration:
         self._strict = member.config.strict_reconfig_check
 
     def change(self, request: MemberChange, done: Done) -> None:
-        """Check and propose a change. Only the leader can promote: it alone tracks the learner's progress."""
+        """Check and propose a change. Only the leader can promote, as only it tracks a learner's progress."""
         try:
             if isinstance(request, pb.MemberAddRequest):
                 change, response = self._add(request)
@@ -123,14 +123,14 @@ class Reconfiguration:
         return counted
 
     def member_list(self) -> list[pb.Member]:
-        """Return all members, sorted by id."""
+        """Return all members, sorted by ID."""
         return member_messages(self._member.state.membership.members)
 
-    # Each of these returns the change and its response, or raises the error for the client. Most checks need
-    # --strict-reconfig-check.
+    # Each method below returns the change and its response, or raises the error for the client. Most checks
+    # run only with --strict-reconfig-check.
 
     def _add(self, request: pb.MemberAddRequest) -> tuple[ConfChange, ChangeResponse]:
-        """Add a voter or a learner. Its id is a hash of its URLs and the time."""
+        """Add a voter or a learner. Its ID is a hash of its URLs and the current time."""
         added = new_member(parse_urls(request.peerURLs), self._unix_s(), is_learner=request.isLearner)
         if self._strict:
             membership = self._member.state.membership

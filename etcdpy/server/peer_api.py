@@ -51,7 +51,7 @@ class MessageObserver(Protocol):
 
 
 class PeerApi:
-    """Handles the requests of peers. `peer.local_member.LocalMember` adds the transfer of snapshots."""
+    """Handles requests from peers. `peer.local_member.LocalMember` adds snapshot transfers."""
 
     observer: MessageObserver | None = None
 
@@ -78,21 +78,21 @@ class PeerApi:
             self.member.fail("this member's log has diverged from the committed log", error)
 
     def report_unreachable(self, member_id: int) -> None:
-        """Report to raft that a message to a member could not be sent."""
+        """Report to Raft that a message to a member could not be sent."""
         if self.observer is not None:
             self.observer.unreachable(member_id)
         self.member.run(lambda: self.member.node.report_unreachable(member_id))
         self.member.wakeup.wake()
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
-        """Report to raft whether a snapshot has reached a member."""
+        """Report to Raft whether a snapshot has reached a member."""
         member, transfers = self.member, self._runtime.background.transfers
         transfers.running -= 1
         if ok:
             transfers.sent_at = member.clock()
-            # After installing a snapshot of more than 5000 entries, etcd rejects all proposals until it
-            # applies an entry, because its applied index does not include the snapshot. Send it a no-op
-            # entry.
+            # After installing a snapshot that covers more than 5000 entries, an etcd member rejects all
+            # proposals until it applies another entry, because its applied index does not include the
+            # snapshot. Send that member a no-op entry.
             member.propose_empty()
         member.run(lambda: member.node.report_snapshot(member_id, ok))
         member.wakeup.wake()
@@ -172,8 +172,8 @@ class PeerApi:
     def renew_lease(self, data: bytes, done: Respond) -> None:
         """Handle POST /leases. Call `done(status, body)`.
 
-        The renewal is never forwarded a second time; the sender retries it instead. Otherwise a newly elected
-        leader would forward it to itself in a loop.
+        The renewal is never forwarded a second time; the sender retries instead. Otherwise a newly elected
+        leader would keep forwarding the renewal to itself.
         """
         try:
             request = pb.LeaseKeepAliveRequest.FromString(data)
@@ -192,7 +192,7 @@ class PeerApi:
     def renew_leases(self, data: bytes, done: Respond) -> None:
         """Handle a batch of renewals. Call `done(status, body)`.
 
-        The batch only waits for conditions shared by all renewals, never for an individual lease.
+        The batch waits only for conditions that affect all renewals. A single lease never holds it up.
         """
         lease_ids = renewal_batches.decode(data)
         if lease_ids is None:

@@ -1,4 +1,4 @@
-"""What a member needs from its peer port, which `etcdpy.api.peer` implements."""
+"""The interfaces that a member needs from its peer port. `etcdpy.api.peer` implements them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class PeerHash:
 
 
 class Transport(Protocol):
-    """Sends raft messages to the other members."""
+    """Sends Raft messages to the other members."""
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send the messages. Never blocks; messages may be lost."""
@@ -57,7 +57,7 @@ class PeerRequests(Protocol):
         """Promote a learner on the leader, using the caller's auth token."""
 
     def leader_changed(self, leader_id: int, /) -> None:
-        """Redirect the requests that wait for the leader. The ID is 0 if there is no leader."""
+        """Redirect pending requests to the new leader. The ID is 0 if there is no leader."""
 
     def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
         """Call `done` with each peer's version, or None for a peer that did not respond."""
@@ -76,7 +76,7 @@ class PeerRequests(Protocol):
 
 
 class Peers(Protocol):
-    """The peer port, whose connections follow the membership."""
+    """The peer port. Its connections are updated whenever the membership changes."""
 
     @property
     def transport(self) -> Connections: ...

@@ -41,12 +41,12 @@ class Limits:
     message_bytes_max: int = MIB
     inflight_messages_max: int = 512
     checkpoint_interval_s: int = CHECKPOINT_INTERVAL_S
-    # A --snapshot-count or --snapshot-catchup-entries below these values means that the user wants early
-    # snapshots, so followers are then not caught up from the WAL.
+    # If --snapshot-count or --snapshot-catchup-entries is below these values, the user wants early snapshots,
+    # so followers are not caught up from the WAL.
     catch_up_snapshot_count_min: int = 10_000
     catch_up_entries_min: int = 5_000
-    # Applied entries are evicted from the in-memory log after one to two times this age, unless the log is
-    # small.
+    # Applied entries are evicted from the in-memory log once their age is between one and two times this
+    # value. Nothing is evicted from a small log.
     log_age_s: float = 60.0
     aging_log_bytes_min: int = MIB // 4
     # Multiplier for the wait times of automatic maintenance.
@@ -110,14 +110,14 @@ class Databases(Protocol):
         """Open or create the database. Pass `metrics` to keep using existing counters."""
 
     def install(self, index: int) -> None:
-        """Replace the database, which must not be open, with that of the received snapshot at `index`.
+        """Replace the database with the one received in the snapshot at `index`. It must be closed first.
 
         Raises:
-            OSError: there is no such database.
+            OSError: no database was received for that index.
         """
 
     def clean(self, up_to_index: int | None = None) -> None:
-        """Remove received databases that were not installed: all, or those up to an index."""
+        """Remove received databases that were not installed: all of them, or those up to `up_to_index`."""
 
 
 class Timer(Protocol):
@@ -130,7 +130,7 @@ class Worker(Protocol):
     """Runs jobs in other threads."""
 
     def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        """Run `job` in a thread, then `done` on the event loop with its result or its error."""
+        """Run `job` in a thread, then call `done` on the event loop with the job's result or error."""
 
 
 class MemberLoop:

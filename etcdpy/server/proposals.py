@@ -56,7 +56,7 @@ def ignore_result(result: Result) -> None:
 
 
 def on_success(action: Callable[[], None], done: Done) -> Callable[[Exception | None], None]:
-    """Return a callback that runs `action` if it gets no error, and otherwise passes the error to `done`."""
+    """Return a callback that runs `action` on success, and passes any error to `done`."""
     return lambda error: action() if error is None else done(Result(error=error))
 
 
@@ -91,7 +91,7 @@ class RequestIds:
         return CONTINUED_PAIRS[suffix & 0x3FFF] + self._encoded_high_bits
 
     def next_lease_id(self) -> int:
-        """Return the next id with the sign bit cleared: lease ids are int64 and never negative."""
+        """Return the next ID with the sign bit cleared, because lease IDs are int64 and never negative."""
         return self.next() & 0x7FFF_FFFF_FFFF_FFFF
 
 

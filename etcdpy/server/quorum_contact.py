@@ -24,8 +24,8 @@ class QuorumContact:
         self._node = node
         self._clock = clock
         self._timeout_s = election_ticks * tick_s  # etcd rounds its election timeout down to whole ticks
-        # Each mark is (heartbeat round, time), where that round and all later ones were sent after that time.
-        # Ticks are at least half an interval apart, so the marks that overflow the deque have already
+        # Each mark is a (heartbeat round, time) pair: that round and all later rounds were sent after that
+        # time. Ticks are at least half an interval apart, so marks that fall off the deque have already
         # expired.
         self._marks: deque[tuple[int, float]] = deque(maxlen=2 * election_ticks)
         self._recent_until = 0.0
@@ -37,7 +37,7 @@ class QuorumContact:
     def is_recent(self) -> bool:
         """Return whether a quorum acknowledged a heartbeat sent within the last election timeout.
 
-        This is always true for the only voter of a cluster.
+        This is always true if this member is the only voter.
         """
         now = self._clock()
         if now < self._recent_until or self._node.is_alone:

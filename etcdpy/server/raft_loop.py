@@ -35,12 +35,11 @@ if TYPE_CHECKING:
 
 # Backpressure: new proposals wait while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
-# With more unapplied entries than this, a follower drops incoming appends to bound the size of its log.
+# If a follower has more unapplied entries than this, it drops incoming appends to limit the size of its log.
 UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
-# A heartbeat is late when this many intervals have passed since the last one.
+# A heartbeat is late when this many intervals have passed since the previous heartbeat.
 LATE_HEARTBEATS: Final = 2
-# With more operations than this queued behind the running flush, the backend is overloaded and new writes
-# wait.
+# New writes are held back while more than this many operations are queued behind the running flush.
 OVERLOAD_OPERATIONS: Final = 400_000
 
 
@@ -131,8 +130,8 @@ class RaftLoop:
         member.check_transfers(now)
         self._background.tick(now)
         backend = member.state.backend
-        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and its own proposal must get
-        # through.
+        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
+        # the alarm must get through.
         self._is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS and backend.lack_of_room is None
         member.wakeup.wake()
 
@@ -157,7 +156,6 @@ class RaftLoop:
                 if (proposal := inbox.pending.take(data)) is not None:
                     proposal.done(Result(error=LeaderChanged()))
         if inbox.requests and (node.leader == member.member_id or self._can_forward()):
-            # Backpressure: hold new writes while many earlier ones are unapplied or unflushed.
             is_behind = self._is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
             if not is_behind:
                 inbox.propose_requests()
@@ -181,7 +179,7 @@ class RaftLoop:
     # Raft's output.
 
     def _run_turn(self) -> None:
-        """Process one `Ready` after another, until raft has no more output or a save is in progress."""
+        """Process one `Ready` after another, until Raft has no more output or a save is in progress."""
         member = self._member
         member.wakeup.is_scheduled = False
         self.committed.rows_left = member.scheduler.rows_max

@@ -80,7 +80,7 @@ class Runtime:
         platform.scheduler.guard = self._run_job
 
     def connect(self, disk: Disk, transport: Transport, peers: Peers) -> None:
-        """Create the components that depend on the WAL writer or on the peer port, which needs `member`."""
+        """Create the components that need the WAL writer or the peer port. The port needs `member` first."""
         member, platform, storage, loop = self.member, self._platform, self.storage, self._platform.loop
         self.background = tasks = BackgroundTasks(member, storage, disk, platform, peers, self._force_flag)
         self.raft_loop = self.loop_type(
@@ -98,7 +98,7 @@ class Runtime:
             self.member.on_failure(PermanentlyRemoved())
         self._tick_at(self._platform.clock())
         self.member.wakeup.wake()
-        # The raft loop's first turn applies the configuration, so it runs before the campaign.
+        # Campaign after the Raft loop's first turn, because that turn applies the configuration.
         self._platform.loop.call_soon(self._maybe_campaign)
 
     def _tick_at(self, when: float) -> None:
@@ -108,9 +108,9 @@ class Runtime:
         self._check_delay(clock() - when)
         self.raft_loop.tick()
         interval_s, now = member.config.heartbeat_interval_ms / 1000, clock()
-        # Missed ticks are not replayed after a process pause, because they would depose the leader. The
-        # minimum delay of half an interval lets messages that arrived during the pause be read before the
-        # next tick, which may revoke leases.
+        # Missed ticks are not replayed after a process pause, because they would depose the leader. The next
+        # tick may revoke leases, so wait at least half an interval. That leaves time to read the messages
+        # that arrived during the pause.
         next_at = max(when + interval_s, now + interval_s / 2)
         self._platform.loop.call_later(next_at - now, partial(self._tick_at, next_at))
 
@@ -125,12 +125,12 @@ class Runtime:
             member.log.warn("event loop was blocked", work=work, took=duration_text(took_s))
 
     def _run_job(self, step: Callable[[], None]) -> None:
-        """Run one step of a job, unless the member has stopped and its backend may be closed."""
+        """Run one step of a job. Skip it if the member has stopped, since the backend may be closed."""
         if not self.member.is_stopped:
             self.member.run(step)
 
     def _maybe_campaign(self) -> None:
-        """Campaign at once if this member is the only voter, instead of after an election timeout."""
+        """If this member is the only voter, campaign now instead of waiting for an election timeout."""
         if self.member.node.is_alone and not self.member.leader_id:
             self.member.node.campaign()
             self.member.wakeup.wake()
@@ -143,7 +143,7 @@ class Runtime:
             self.member.wakeup.wake()
 
     def _install_snapshot(self, snapshot: Snapshot) -> State:
-        """Replace the backend with the received database, and return the state built on it."""
+        """Replace the backend with the received database, and return the new state."""
         member, databases = self.member, self._platform.databases
         old = member.state
         self.snapshots.state_replaced()

@@ -4,20 +4,20 @@ A member has one event loop, so a long step would stall heartbeats, renewals and
 grows with the data is therefore split into steps of about `rows_max` rows. In one event loop iteration, the
 scheduler runs the steps of one kind of work for a time slice of `SLICE_S`. The kinds are served round-robin.
 Everything else, such as Raft messages and renewals, runs in every iteration. Within a kind, users are served
-round-robin, as are each user's connections, so a flood mostly delays its own sender.
+round-robin, as are each user's connections, so a user who floods the member mostly delays their own work.
 
 A request needs several iterations, for example to be read, forwarded and answered. A full slice is therefore
 followed by a few *free iterations* without a slice, so that the request waits for only one slice instead of
 one per iteration. On an otherwise idle loop, the free iterations take a few microseconds.
 
-All long work in a member is written in the same way:
+All long-running work in a member follows the same pattern:
 
 - A task registers a `Job`, and calls `wake` when it has work. The job's step function does one step and
   returns whether more is ready. To wait for a flush, a timer or a proposal, it returns False, and the
   callback calls `wake`. Work for a single RPC queues its steps with `Scheduler.run` and `Scheduler.add`.
 - Work with several phases is a generator (`server.apply.steps.Steps`) that the step function advances. It
-  yields the number of rows that it has visited, or a named signal, never a number with a special meaning.
-- A received snapshot may replace the state between two steps, so each step looks it up again.
+  yields the number of rows that it has visited, or a named signal. It never yields a magic number.
+- A received snapshot may replace the state between two steps, so each step must look up the state again.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 SLICE_S: Final = 0.003
-# The free iterations end after this count or after this fraction of a slice, so that a flood of requests
-# cannot starve the long-running work.
+# The free iterations end after this many iterations or this fraction of a slice, whichever comes first.
+# Otherwise a flood of requests could starve the long-running work.
 FREE_ITERATIONS_MAX: Final = 6
 FREE_SHARE: Final = 1 / 3
 # Database rows (including tombstones) or in-memory items per step. Writing this many keys takes 5 to 10 ms,
 # and reading them takes 1 ms.
 ROWS_MAX: Final = 1024
 
-# The work kinds for steps of client RPCs. The later steps of a large range have their own kind, so that a
-# small range does not wait for one step of every large range.
+# The work kinds for client RPCs. The later steps of a large range have their own kind, so that a small range
+# does not have to wait while every large range takes a step.
 CALLS: Final = "calls"
 LONG_CALLS: Final = "long_calls"
 
@@ -189,7 +189,7 @@ class Scheduler:
             self._longest_name, self._longest_s = name, took_s
 
     def take_longest(self) -> tuple[str, float]:
-        """Return the name and duration of the longest piece of work since the last call, and reset them."""
+        """Return and reset the name and duration of the longest piece of work since the last call."""
         longest = self._longest_name, self._longest_s
         self._longest_name, self._longest_s = "", 0.0
         return longest
@@ -228,7 +228,7 @@ class Scheduler:
 
 
 class Job:
-    """A long-running internal task of the member. After `wake`, its steps run until one returns False."""
+    """A long-running internal task. After `wake`, it runs step by step until a step returns False."""
 
     def __init__(self, scheduler: Scheduler, work: Work, step: Callable[[], bool]) -> None:
         self._scheduler = scheduler

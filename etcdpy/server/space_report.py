@@ -30,7 +30,7 @@ class SpaceReport:
 
     Attributes:
         size_bytes: the size that counts toward its quota, or None if it is unknown.
-        writable_bytes: how many request bytes its volumes can still take, or None if ample or unknown.
+        writable_bytes: how many request bytes still fit on its volumes; None if space is ample or unknown.
     """
 
     size_bytes: int | None = None

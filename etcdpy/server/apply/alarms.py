@@ -1,4 +1,4 @@
-"""Alarms: member problems that are replicated through Raft and stored in the backend.
+"""Alarms, which report a problem with a member. They are replicated through Raft and stored in the backend.
 
 In the alarm bucket, the key is the serialized `AlarmMember` and the value is empty.
 """

@@ -132,7 +132,7 @@ class Applier:
             name: the kind of the request.
             info: the user who made the request.
             index: the index of the entry.
-            needs_response: whether the response is used. If not, reads that only fill it are skipped.
+            needs_response: whether the response is used. If false, reads for the response are skipped.
             rows_max: the number of rows after which the request may pause.
 
         Raises:
@@ -153,7 +153,7 @@ class Applier:
             self._needs_response = needs_response and self._fits
             response = kind.apply(request)
         except CorruptStore as damage:  # not named `error`: in compiled code, a variable has only one type
-            # This is fatal: by rejecting the request, this member would miss a write that its peers apply.
+            # This is fatal: if this member rejected the request, it would miss a write that its peers apply.
             raise damaged(self._store.backend.path, str(damage)) from damage
         except (ServerError, MvccError, LeaseError, AuthError) as error:
             return self._finish(kind, None, error)
@@ -190,7 +190,7 @@ class Applier:
         if error is None:
             if self._fits:
                 return Result(response, None, self._store.revision)
-            error = NoSpace()  # The request was still applied, as it is on members with more space.
+            error = NoSpace()  # The request was applied anyway, to match the members that have more space.
         if not isinstance(error, Compacted):  # etcd counts Compacted as a success
             kind.failed += 1
         return Result(None, error, self._store.revision)
@@ -253,7 +253,7 @@ class Applier:
 
     def _compaction(self, request: pb.CompactionRequest) -> Message:
         self._store.compact(request.revision)
-        # etcd reads a key at this point, so count one range to keep the metric the same.
+        # etcd reads a key at this point. Count one range so that the metric matches etcd's.
         self._store.metrics.ranges += 1
         return pb.CompactionResponse()
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.steps import Steps
     from etcdpy.state.mvcc import KeyMeta, RangeReader
 
-# Looked up once, like the targets.
+# Looked up once at import time, like the `TARGET_` constants.
 _EQUAL: Final[int] = Compare.EQUAL
 _GREATER: Final[int] = Compare.GREATER
 _LESS: Final[int] = Compare.LESS
@@ -40,16 +40,16 @@ _OPEN_END: Final = b"\0"
 # Pages are smaller than a step's row limit, because every compare is checked against every page.
 _PAGE_KEYS: Final = 256
 
-# Equal compares have equal fields, and are evaluated only once.
+# Identifies a compare by its fields, so that duplicates are evaluated only once.
 _Fields = tuple[bytes, bytes, int, int, int, bytes]
 
 
 class TxnReader(Protocol):
-    """The reads that a Txn needs: of the store, or of an open write transaction, which sees its writes."""
+    """Reads for a Txn. Implemented by the store and by write transactions, which see their own writes."""
 
     @property
     def revision(self) -> int:
-        """The store's revision, or the one it would have if the write transaction ended now."""
+        """The store's revision. For a write transaction, the revision if the transaction ended now."""
 
     @property
     def compact_revision(self) -> int:
@@ -92,7 +92,7 @@ def value_holds(compare: DecodedCompare, kv: bytes | None) -> bool:
 
 
 def number_holds(compare: DecodedCompare, meta: KeyMeta | None) -> bool:
-    """Whether a compare with any other target holds. As in etcd, a missing key or unknown target gives 0."""
+    """Whether a non-VALUE compare holds. As in etcd, a missing key or unknown target counts as 0."""
     target, number = compare.target, 0
     if meta is not None:
         if target == TARGET_MOD:
@@ -107,7 +107,7 @@ def number_holds(compare: DecodedCompare, meta: KeyMeta | None) -> bool:
 
 
 class RangeCompares:
-    """Evaluates the range compares among the given compares together, and stores their results."""
+    """Evaluates all range compares in `compares` together and stores the results. Ignores other compares."""
 
     def __init__(self, compares: Iterable[DecodedCompare]) -> None:
         self._compares = {_fields(one): _RangeCompare(one) for one in compares if one.range_end}

@@ -1,8 +1,7 @@
 """Decodes log entries in the v2 API format, which etcd up to 3.5 also uses for member attributes.
 
-Such an entry is a bare `etcdserverpb.Request`. Its second field distinguishes it from an
-`InternalRaftRequest`: it holds a method name (`PUT`) instead of a message, although some method names also
-parse as a message.
+Such an entry is a bare `etcdserverpb.Request`. It differs from an `InternalRaftRequest` in its second field,
+which holds a method name (`PUT`) instead of a message. Note that some method names also parse as a message.
 
 Requests that set member attributes or the cluster version are converted to the equivalent v3 request. All
 others are handled by the extension (`server.extension`).

@@ -125,7 +125,7 @@ class PermissionChecks:
         self.check_lease(info, request.ID)
 
     def check_user_get(self, info: AuthInfo, request: pb.AuthUserGetRequest) -> None:
-        """Check that the user has the root role or is the requested user."""
+        """Check that the user has the root role or is asking about their own account."""
         try:
             self._auth.check_admin(info)
         except AuthError:

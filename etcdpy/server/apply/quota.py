@@ -1,7 +1,7 @@
 """The space quota: estimates the size of requests and rejects those that do not fit.
 
-The estimates are the same as etcd's. They need not be exact, but they must be the same in every release,
-because a NOSPACE alarm from one member stops writes in the whole cluster.
+The estimates are the same as etcd's. They do not have to be exact, but they must be the same in every
+release, because a NOSPACE alarm from one member stops writes in the whole cluster.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 KEY_OVERHEAD_BYTES: Final = 256
 LEASE_OVERHEAD_BYTES: Final = 64
 QUOTA_BYTES_DEFAULT: Final = 2 * 1024**3
-# Upper bound on the size of any request. While more quota than this is free, sizes are not estimated.
+# Upper bound on the size of any request. Size estimates are skipped while the free quota exceeds this.
 REQUEST_BYTES_MAX: Final = 512 * 1024**2
 
 
@@ -62,8 +62,8 @@ def estimate_size(request: SizedRequest) -> int:
 
 
 def _txn_size(request: DecodedTxn) -> int:
-    """Return the size of the larger branch, including nested Txns. Iterative, as nesting may be deep."""
-    # Each Txn has two slots in `sizes`, one per branch. `owners` holds the slot of its enclosing branch.
+    """Return the size of the larger branch, including nested Txns. Deep nesting rules out recursion."""
+    # Each Txn has two slots in `sizes`, one per branch. `owners` gives the slot of each Txn's parent branch.
     txns, owners = [request], [0]
     sizes: list[int] = []
     while len(sizes) < 2 * len(txns):

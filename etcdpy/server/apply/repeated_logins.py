@@ -11,7 +11,7 @@ with the same word make the tokens overlap:
 | N     | word.N            | word.N-1          |
 | N + 1 | word.N+1          | word.N            |
 
-Only the middle entry carries the request ID that the member handling the login waits for. That member returns
+Only the middle entry carries the request ID that the proposing member is waiting for. That member returns
 `word.N` or `word.N-1`, and both groups accept both tokens.
 
 An etcdpy leader also repeats the logins that Go followers forward to it. A Go leader does not.

@@ -95,7 +95,10 @@ def _check_operations(request: rpc_pb2.TxnRequest, operations_max: int, level: i
 
 
 def _check_operation(operation: rpc_pb2.RequestOp, operations_max: int, level: int) -> int:
-    """Check one operation. Return 0 for a read, 1 for a write, and 2 for a nested Txn (maybe several)."""
+    """Check one operation. Return 0 for a read, 1 for a write, and 2 for a nested Txn.
+
+    A nested Txn counts as 2 because it may contain several writes.
+    """
     kind = operation.WhichOneof("request")
     if kind == "request_range":
         check_range(operation.request_range)

@@ -89,7 +89,7 @@ def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
 
 
 def decode_body(kind: str, data: bytes) -> Any:
-    """Decode a serialized request: with the fast path (`fast_requests`) if possible, else with protobuf.
+    """Decode a serialized request. Try the fast path (`fast_requests`) first, and fall back to protobuf.
 
     Raises:
         DecodeError: protobuf rejects the bytes.
@@ -105,7 +105,7 @@ def decode_body(kind: str, data: bytes) -> Any:
 
 
 def convert_request(kind: str, message: Any) -> Any:
-    """Return the request that the applier takes: a type of `kv_requests` for a write, else the message."""
+    """Convert a write to its `kv_requests` type for the applier. Return any other message unchanged."""
     if kind == "put":
         return convert_put(message)
     if kind == "delete_range":

@@ -41,13 +41,13 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch import WatchHub
 
 # Row limit per step of a staged write. It is low because writing a row takes several times as long as reading
-# one. Also, a forwarded lease renewal waits for one step in every event loop iteration that it needs, on two
-# members that are both applying the entry.
+# one. Long steps would also delay forwarded lease renewals: a renewal needs several event loop iterations on
+# two members, and each iteration runs one step while those members apply the entry.
 STAGED_ROWS_MAX: Final = 256
 
 
 class Signal(Enum):
-    """What a write can yield instead of a row count."""
+    """A value that a write's generator can yield instead of a row count."""
 
     FLUSH = auto()  # pause until the caller has flushed the backend
 
@@ -112,8 +112,7 @@ class SteppedWrite:
             self._publish()
             return cast("Response", end.value)
         except CorruptStore as error:
-            # Rejecting the request would publish its partial writes. This error instead makes the member exit
-            # without a flush.
+            # Rejecting the request would publish its partial writes, so make the member exit without a flush.
             raise damaged(self._store.backend.path, str(error)) from error
         except (ServerError, MvccError, LeaseError):
             self._publish()

@@ -10,8 +10,8 @@ A Txn is executed in three passes:
 
 Everything here runs while an entry is applied and depends only on the state and the request. The outermost
 response header is left unset; the member that sends the response fills it in. Ranges change nothing, so only
-that member reads them. All ranges of a Txn share a budget of one step's rows and `RESPONSE_BYTES_MAX` bytes.
-The rest is read after the Txn is applied (see `LargeTxnResponse`).
+that member reads them. Together, a Txn's ranges may read one step's worth of rows and `RESPONSE_BYTES_MAX`
+bytes. The rest is read after the Txn is applied (see `LargeTxnResponse`).
 
 Each pass is a generator (`server.apply.steps`), so that a large Txn can be applied in steps. No pass is
 recursive, because Go members may accept Txns that are nested thousands of levels deep.
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc import WriteTxn
 
 
-# Maximum total bytes that the ranges of a Txn read while it is applied.
+# Maximum total bytes that a Txn's ranges may read while the Txn is being applied.
 RESPONSE_BYTES_MAX: Final = 1 << 20
 
 
@@ -167,7 +167,7 @@ def _evaluate_compares(reader: TxnReader, request: DecodedTxn) -> Steps[list[boo
         operations = txn.branch(succeeded)
         waiting += [one for one in reversed(operations) if isinstance(one, DecodedTxn)]
         if txn is not request:
-            yield len(operations)  # Nested branches may hold 100,000 operations, which `branch` converts.
+            yield len(operations)  # `branch` converts each operation, and there may be 100,000.
     return outcomes
 
 
@@ -217,9 +217,9 @@ class _Validation:
         assert self._lessor is not None, "a put in a read-only Txn"
         _check_lease(self._lessor, request.lease)
         if request.ignore_value or request.ignore_lease:
-            # The duplicate check ignores deletes up to the end of the key space, so such a delete may precede
-            # this put in the same Txn. Detect that now: during execution, the Txn could no longer fail
-            # atomically.
+            # The duplicate check ignores deletes that extend to the end of the key space, so such a delete
+            # may precede this put in the same Txn. Detect that now, because a failure during execution would
+            # leave the Txn partly applied.
             deleted = any(start <= request.key for start in self._deleted_from)
             current = None if deleted else self._reader.current(request.key)
             if current is None:

@@ -1,4 +1,4 @@
-"""The tasks that a member runs without a request, and its long scans.
+"""A member's background tasks and long-running scans.
 
 tasks               creates the tasks, and runs them after each tick and each applied batch
 auto_compaction     decides when to compact the key history
@@ -10,6 +10,6 @@ hashing             computes those hashes
 lease_expiry        revokes expired leases and checkpoints the others
 publishing          announces this member's name and client URLs
 raft_snapshots      writes Raft snapshots and shortens the log
-usage_scans         measures which key prefixes take the space
+usage_scans         measures which key prefixes use the most space
 watch_delivery      decides when watch events are sent
 """

@@ -1,7 +1,7 @@
-"""Sends entries from the WAL to followers that need entries no longer held in memory.
+"""Reads entries from the WAL for followers that need entries the leader no longer holds in memory.
 
-This is much cheaper than a snapshot of a large database, and the follower keeps serving its clients. If the
-WAL does not have the entries either, the follower gets a snapshot.
+This is much cheaper than sending a snapshot of a large database, and the follower keeps serving its clients.
+If the WAL does not have the entries either, the follower gets a snapshot.
 """
 
 from __future__ import annotations
@@ -65,16 +65,15 @@ class CatchUp:
         return bool(node.lagging_followers)
 
     def _send(self, follower_id: int, previous: int) -> None:
-        """Read the next entries after the index `previous`, and pass them to raft."""
+        """Read the entries that follow index `previous`, and pass them to Raft."""
         node = self._node
         follower = self._followers.get(follower_id)
         if follower is None:
             follower = self._followers[follower_id] = _Follower(self._storage.entry_reader())
-        # A message includes the term of the preceding entry, so read that entry too unless its term is
-        # cached.
+        # A message includes the term of the preceding entry. Read that entry too if its term is not cached.
         low = previous + 1 if follower.index == previous else previous
-        # Compacted entries are committed, but beyond `saved_index` the WAL may still hold an overwritten
-        # entry.
+        # Compacted entries are committed, but beyond `saved_index` the WAL may still hold an entry that has
+        # since been replaced.
         high = min(node.first_index - 1, node.saved_index)
         if low > high:
             raise EntryUnavailable(f"entry {low} is not saved yet")

@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from etcdpy.server.space.volumes import VolumeMonitor
     from etcdpy.storage.backend import BackendError
 
-# With more unflushed operations than this, a compaction waits for a flush before its next step.
+# If there are more unflushed operations than this, a compaction waits for a flush before its next step.
 COMPACTION_OPERATIONS_MAX = 10_000
 # How long a compaction waits for reads that still need the compacted revisions. After that, those reads fail.
-# Without this limit, a client that stops reading would keep the database growing.
+# Without this limit, a client that stops reading would make the database grow indefinitely.
 COMPACTION_HOLD_S_MAX = 60.0
 # A compaction does not wait for reads once the data fills this fraction of the quota, because writes take
 # priority.
@@ -115,7 +115,7 @@ class Compactions:
             done()
 
     def _waits_for_reads(self, now: float) -> bool:
-        """Return whether the compaction must wait for running reads. Fail the reads if it cannot wait."""
+        """Return whether to wait for running reads. Fail them if the compaction cannot wait any longer."""
         state = self._member.state
         if not state.store.compactor.is_held:
             self._held_since = None

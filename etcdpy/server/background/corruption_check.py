@@ -76,7 +76,7 @@ class CorruptionMonitor:
         )
         self._due_at = self._compact_due_at = 0.0
         self._is_checking = False
-        self._checked_revision = 0  # revision of the newest compaction with a conclusive check
+        self._checked_revision = 0  # revision of the newest compaction whose check was conclusive
 
     def tick(self, now: float) -> None:
         """Start a check if one is due. Called once per heartbeat interval."""
@@ -139,7 +139,7 @@ class CorruptionMonitor:
         self._check_newest([revision for revision in revisions if revision > self._checked_revision])
 
     def _check_newest(self, revisions: list[int]) -> None:
-        """Compare hashes for the newest of `revisions`. If a peer has no such hash, try the previous one."""
+        """Compare hashes at the newest of `revisions`, or at an older revision if a peer lacks that hash."""
         self._is_checking = bool(revisions) and self._member.is_leader
         if not self._is_checking:
             return
@@ -177,7 +177,7 @@ class CorruptionMonitor:
         quorum = members // 2 + 1
         majority = next((digest for digest, ids in by_hash.items() if len(ids) >= quorum), None)
         if majority is None:
-            # Without a majority, it is unknown which members are corrupt.
+            # Without a majority, there is no way to tell which members are corrupt.
             self._raise_alarm(0, revision)
             return
         for digest, ids in by_hash.items():

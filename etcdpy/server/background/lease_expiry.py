@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
 
-# Maximum number of revocations in flight, because client writes queue behind them.
+# Maximum number of revocations in flight. There is a limit because client writes queue behind them.
 REVOKES_MAX = 1024
 # Maximum interval between lease expiry checks, even if the heartbeat interval is longer.
 CHECK_INTERVAL_S_MAX = 0.1
@@ -32,11 +32,10 @@ class LeaseExpiry:
         self._checks_per_tick = math.ceil(heartbeat_s / CHECK_INTERVAL_S_MAX)
         self._interval_s = heartbeat_s / self._checks_per_tick
         self._ticked_at = self._checked_at = self._checked_before = 0.0
-        # Without this feature gate, a forwarded renewal waits until all previously committed entries are
-        # applied.
+        # Without this feature gate, a forwarded renewal waits for all committed entries to be applied.
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
-        # Time of the latest check for which all entries committed by then are applied. The three values hold
-        # this time as of now, as of the last check, and as of the check before that.
+        # All entries committed before the time `_applied_until` have been applied. `_served_until` is its
+        # value at the last check, and `_served_before` is its value at the check before that.
         self._applied_until = self._served_until = self._served_before = 0.0
         self._was_confirmed = True
         self._job = member.scheduler.job("leases", self._step, self._backlog)
@@ -47,7 +46,7 @@ class LeaseExpiry:
         self._check(now, self._checks_per_tick)
 
     def _check(self, ticked_at: float, checks_left: int) -> None:
-        """Measure stalls and wake the job. Reschedules itself until the next tick."""
+        """Measure stalls and wake the job. Schedule another check if one is due before the next tick."""
         member = self._member
         if ticked_at != self._ticked_at or member.is_stopped:
             return
@@ -94,7 +93,7 @@ class LeaseExpiry:
         return can_revoke or has_checkpoints or lessor.unqueued > 0
 
     def _checkpoint_leases(self) -> bool:
-        """Propose the remaining TTL of some leases, so that a new leader does not reset them to full TTL.
+        """Checkpoint the remaining TTL of some leases, so that a new leader does not restore their full TTL.
 
         Return whether more checkpoint work can be done immediately.
         """

@@ -1,4 +1,4 @@
-"""Publishes the name and the client URLs of this member to the cluster, once after each start."""
+"""Publishes this member's name and client URLs to the cluster each time the member starts."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Publishing:
         member.propose_internal("cluster_member_attr_set", request, done)
 
     def forget_attempt(self) -> None:
-        """Abandon the pending proposal. If a received snapshot includes it, waiting would only time out."""
+        """Abandon the pending proposal, which would only time out if a received snapshot includes it."""
         self._is_publishing = False
         self._attempts += 1
 

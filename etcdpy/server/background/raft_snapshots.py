@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from etcdpy.server.snapshots.sending import SnapshotTransfers
     from etcdpy.storage.backend import BackendError
 
-# Above this size of the in-memory log, a Raft snapshot is written and the older half of the log is dropped.
+# When the in-memory log exceeds this size, a Raft snapshot is written and the log's older half is dropped.
 LOG_BYTES_MAX = 64 << 20
-# Size limit of the in-memory log while a connected follower still needs its older half.
+# Size limit for the in-memory log while a connected follower still needs the older half of the log.
 LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
 
 
 class RaftSnapshots:
-    """Decides when a member writes a raft snapshot, and how much of the log it keeps."""
+    """Decides when a member writes a Raft snapshot, and how much of the log it keeps."""
 
     def __init__(
         self,
@@ -68,11 +68,11 @@ class RaftSnapshots:
             self._snapshot_at_bytes -= size_before - node.log_bytes
 
     def maybe_snapshot(self) -> None:
-        """Start a snapshot if enough entries or bytes have been applied since the last one.
+        """Start a snapshot if enough entries or bytes have been applied since the last snapshot.
 
-        Call this only after reporting all applied entries to Raft. Do nothing while a snapshot from the
-        leader is unsaved, because Raft would return the leader's snapshot instead of creating one. Saving
-        that snapshot here would release the log before the snapshot is known to be committed.
+        Call this only after reporting all applied entries to Raft. It does nothing while a snapshot from the
+        leader is unsaved, because Raft would return the leader's snapshot instead of creating a new one.
+        Saving the leader's snapshot here would release the log before that snapshot is known to be committed.
         """
         if self._is_snapshotting:
             return
@@ -87,8 +87,8 @@ class RaftSnapshots:
     def trim_log(self) -> None:
         """Remove old WAL segments earlier than `--max-wals` would, because disk space is low.
 
-        Only a saved snapshot releases a segment, so a snapshot is written as soon as it would release one.
-        Followers that need the removed entries get a database snapshot instead.
+        A segment can only be removed once a saved snapshot covers it, so a snapshot is written as soon as
+        that would free a segment. Followers that need the removed entries get a database snapshot instead.
         """
         member, storage = self._member, self._storage
         job = None if self._is_trimming else storage.trim_job()
@@ -110,7 +110,7 @@ class RaftSnapshots:
             self._member.log.info("removed old WAL segments because disk space is low")
 
     def _snapshot(self) -> None:
-        """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""
+        """Flush the backend, then write a Raft snapshot of the flushed state and truncate the log."""
         self._is_snapshotting, self._is_wanted_for_space = True, False
         state = self._member.state
         snapshot = replace(self._register_snapshot(), data=state.extension.snapshot_data())
@@ -118,10 +118,10 @@ class RaftSnapshots:
         state.backend.flush(lambda error: self._flushed(encoded, error))
 
     def _register_snapshot(self) -> RaftSnapshot:
-        """Give Raft a snapshot of the applied state, without which it cannot compact. Nothing is saved.
+        """Give Raft a snapshot of the applied state, so that it can compact its log. Nothing is saved.
 
-        The snapshot has no data: a large v2 store is slow to dump, and `SnapshotSender` supplies it for
-        followers.
+        The snapshot has no data, because a large v2 store is slow to dump. `SnapshotSender` adds the data
+        when a follower needs it.
         """
         member, node = self._member, self._member.node
         return node.create_snapshot(member.applied_index, node.conf_state)
@@ -157,7 +157,7 @@ class RaftSnapshots:
     def _compact_log(self, covered: int) -> None:
         """Drop the in-memory entries covered by the snapshot at `covered`, except the most recent ones.
 
-        Slightly lagging followers receive those entries instead of the whole database.
+        The recent entries are kept so that slightly lagging followers do not need the whole database.
         """
         member, node = self._member, self._member.node
         is_too_large = node.log_bytes > LOG_BYTES_MAX_FOR_FOLLOWERS

@@ -111,7 +111,7 @@ class BackgroundTasks:
             self.compactions.resume()
 
     def leader_found(self) -> None:
-        """Schedule publishing this member's attributes, because server startup waits for that."""
+        """Schedule the publication of this member's attributes, which server startup is waiting for."""
         if not self.publishing.is_published:
             self.call_later(0, self._publish_soon)
 
@@ -133,8 +133,7 @@ class BackgroundTasks:
     def _maybe_flush(self, now: float) -> None:
         backend = self._member.state.backend
         if backend.failure is not None:
-            # Exit, or the unflushed batch would grow without limit. Nothing is lost, because the WAL has
-            # every entry.
+            # Exit, or the unflushed batch would grow without limit. Every entry is safe in the WAL.
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
             backend.flush()

@@ -19,14 +19,13 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.storage.backend.volume import Volume
 
-# Maximum number of concurrent scans. They run round-robin, so that a small prefix does not wait for a large
-# one. Each needs up to 4 MiB.
+# Maximum number of concurrent scans. They run round-robin, so that a short scan does not have to wait for a
+# long scan to finish. Each scan needs up to 4 MiB.
 RUNNING_MAX: Final = 4
 # Maximum number of queued scans. Identical requests share one scan.
 WAITING_MAX: Final = 64
 STEPS_PER_PROGRESS: Final = 256
-# A volume counts as nearly full if its free space is below this fraction, or below one WAL segment plus a
-# reserve.
+# A volume is nearly full if its free space is below this fraction, or below one WAL segment plus a reserve.
 FREE_SHARE_MIN: Final = 0.05
 FREE_BYTES_MIN: Final = 80 << 20
 FREE_BYTES_PLENTY: Final = 1 << 30

@@ -3,7 +3,7 @@
 A thread that has synced a file must reacquire the GIL before it can report completion, which takes up to half
 a millisecond under load. Each thread switch also costs time. `io_submit(2)` with `IOCB_CMD_FDSYNC` hands the
 sync to a kernel worker instead. On completion, the kernel signals an eventfd that the event loop monitors.
-The system calls are made by number, because no AIO library is installed everywhere.
+The system calls are made by number, because we cannot rely on an AIO library being installed.
 
 AIO may be unavailable: on other operating systems, in a sandbox, or on a file system that lacks this command.
 In that case `open_kernel_sync` returns None or `start` returns False.
@@ -96,7 +96,7 @@ class KernelSync:
         self._collect(0)
 
     def _collect(self, at_least: int) -> None:
-        """Fetch the result of the sync and call `done`. Wait for it if `at_least` is 1."""
+        """Fetch the result of the sync and call `done`. If `at_least` is 1, block until the sync finishes."""
         done = self._done
         if done is None:
             return

@@ -6,12 +6,12 @@ three ways:
 - On the event loop, while the disk is fast. A good disk syncs in 0.1 ms, which is less than a round trip to a
   thread, and one sync serves a whole batch of requests.
 - In a thread, while saves are slow on average, because a slow disk would otherwise delay every read. Timings
-  from the thread say little about the disk, since they include the wait for the GIL. One save therefore
-  occasionally runs on the event loop as a probe. Probes back off while the disk stays slow.
+  from the thread say little about the disk, since they include the wait for the GIL. An occasional save
+  therefore runs on the event loop as a probe. Probes become less frequent while the disk stays slow.
 - With an asynchronous kernel sync (`server.disk.kernel_sync`), where available: for large batches, and for
   every batch on a slow disk. The event loop writes the entries and continues while the kernel syncs them.
 
-A save of more than `INLINE_BYTES_MAX` always runs in the thread.
+A save larger than `INLINE_BYTES_MAX` always runs in the thread.
 
 Only one job runs at a time, so the log needs no lock. A failed write is permanent: the state on disk is
 unknown, so the failure is reported for this job and for all later ones.
@@ -45,15 +45,14 @@ if TYPE_CHECKING:
 QUICK_S: Final = 0.000_5
 # The average covers about this many saves.
 AVERAGE_OVER: Final = 16
-# Cap on one sample in the average, as a multiple of `QUICK_S`, so that one outlier does not mark the disk as
-# slow.
+# Cap on each sample, as a multiple of `QUICK_S`, so that a single outlier does not mark the disk as slow.
 OUTLIER: Final = 4
 # Pause between two probes of a slow disk.
 PROBE_PAUSE_S_MIN: Final = 0.05
 PROBE_PAUSE_S_MAX: Final = 5.0
-# With this many entries in a save, there are enough clients to keep the event loop busy during the sync.
+# A save with at least this many entries implies enough clients to keep the event loop busy during the sync.
 SHARED_ENTRIES_MIN: Final = 8
-# Writing megabytes can block for tens of milliseconds even without a sync, while the disk is busy.
+# On a busy disk, writing megabytes can block for tens of milliseconds even without a sync.
 INLINE_BYTES_MAX: Final = 512 << 10
 
 
@@ -140,14 +139,14 @@ class RaftStorage:
 
     @property
     def segment_room(self) -> tuple[int, int]:
-        """The unused bytes in the current WAL segment, and the disk size of the next segment."""
+        """The unused bytes in the current WAL segment, and the disk space the next segment will take."""
         return self._log.segment_room
 
     def save_job(self, ready: Ready) -> Callable[[], None] | None:
         """Return a job that makes a `Ready` durable, or None if nothing has to be saved.
 
-        If only the commit index changed, it is saved later with the next entries. Raft can recover it from
-        the entries, and a separate write would double the work for a single put.
+        If only the commit index changed, it is saved later with the next entries. Raft can recover the commit
+        index from the entries, and a separate write would double the work for a single put.
         """
         state = ready.hard_state
         if not ready.entries and not ready.must_sync and ready.snapshot is None:
@@ -169,7 +168,7 @@ class RaftStorage:
         return self._snapshot_job(snapshot, append)
 
     def entry_reader(self) -> EntryReader:
-        """Return a reader for saved entries, which may be used on the event loop."""
+        """Return a reader for saved entries. The reader may be used on the event loop."""
         return self._log.entry_reader()
 
     def hold_entries(self, index: int) -> None:
@@ -182,7 +181,7 @@ class RaftStorage:
         return self._log.releasing_index
 
     def trim_job(self) -> Callable[[], None] | None:
-        """Return a job that removes the WAL segments that no restart or backup needs, if there are any."""
+        """Return a job that removes WAL segments not needed for a restart or backup, or None."""
         log, index = self._log, self.unarchived_index
         return (lambda: log.trim(index)) if log.can_trim(index) else None
 
@@ -305,7 +304,7 @@ class LogWriter:
         self._thread.join()
 
     def _write_and_sync(self, kernel: KernelSync, job: LogWrite, done: Done) -> bool:
-        """Write a job and start an asynchronous sync. If that is unsupported, sync inline and return True."""
+        """Write a job and start an asynchronous sync. If AIO is unsupported, sync inline and return True."""
         try:
             descriptor = job.begin()
             self._syncing = (job, done, self._clock())
@@ -370,6 +369,6 @@ class LogWriter:
             self._call_soon(partial(self._finish, done, self._failure))
 
     def _finish(self, done: Done, failure: Exception | None) -> None:
-        """Complete a threaded job on the event loop."""
+        """Report the result of a job that ran in the thread. Called on the event loop."""
         self._unfinished -= 1
         done(failure)

@@ -1,8 +1,8 @@
 """A member's Prometheus metrics: all of etcd's metrics except the connection metrics.
 
 The values are collected on each scrape, which takes about as long as a hundred requests. Some etcd metrics
-time steps that etcdpy does not have, such as page rebalancing. Those are reported with the right count and a
-duration of zero.
+measure steps that etcdpy does not have, such as page rebalancing. Those are reported with the right count and
+a duration of zero.
 """
 
 from __future__ import annotations
@@ -247,7 +247,7 @@ def _leases(member: Member) -> Iterator[Family]:
 
 
 def _without_time(count: int, bounds: tuple[float, ...]) -> Histogram:
-    """Return a histogram for a step that only etcd has: the given count, with a duration of zero."""
+    """Return a histogram of `count` zero durations, for a step that exists only in etcd."""
     histogram = Histogram(bounds)
     histogram.observe(0, count)
     return histogram
@@ -297,7 +297,7 @@ def _log(member: Member, storage: RaftStorage) -> Iterator[Family]:
 
 
 def _old_store() -> Iterator[Family]:
-    """Yield etcd's metrics of the v2 store, which are always zero."""
+    """Yield etcd's v2 store metrics, which are always zero here."""
     prefix = "etcd_debugging_store_"
     for name in ("expires_total", "watchers", "watch_requests_total"):
         yield single(prefix + name, 0)

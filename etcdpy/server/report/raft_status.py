@@ -1,4 +1,4 @@
-"""The raft status of a member in the format of etcd's debug variable `raft.status`."""
+"""A member's Raft status, in the format of etcd's debug variable `raft.status`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The settings that a member logs with "starting an etcd server", with etcd's field names."""
+"""The settings in a member's "starting an etcd server" log line. The field names match etcd's."""
 
 from __future__ import annotations
 
@@ -80,7 +80,6 @@ def settings(config: Config, *, is_initialized: bool, local_address: str | None)
         "discovery-cert": config.discovery_cert,
         "discovery-key": config.discovery_key,
         "discovery-cacert": config.discovery_cacert,
-        # Strip the password from `name:password`.
         "discovery-user": config.discovery_user.partition(":")[0],
         "downgrade-check-interval": duration_text(config.downgrade_check_time_s),
         "max-learners": config.max_learners,

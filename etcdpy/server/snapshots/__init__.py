@@ -3,7 +3,7 @@
 sending             opens snapshots for clients and followers
 stream              encodes one snapshot while it is read
 contents            the buckets and the Raft metadata of a snapshot
-paused_compaction   decides between open snapshots and a waiting compaction
+paused_compaction   arbitrates between open snapshots and a waiting compaction
 incoming            the temporary file for a snapshot that is arriving
 receiving           converts that file to a database
 """

@@ -34,8 +34,8 @@ class Rows(Protocol):
 
 
 def describe(view: Rows, extension: type[Extension]) -> tuple[Snapshot, str]:
-    """Return the raft snapshot that describes a view, and the storage version (empty before etcd 3.6)."""
-    buckets = cast("BucketWriter", view)  # only read here
+    """Return the Raft snapshot that describes a view, and the storage version (empty before etcd 3.6)."""
+    buckets = cast("BucketWriter", view)  # nothing is written through it here
     membership = Membership(buckets)
     head = Snapshot(
         _number(view, CONSISTENT_INDEX),

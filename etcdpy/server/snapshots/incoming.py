@@ -4,9 +4,9 @@ The event loop appends the bytes as they arrive, and a thread converts them to a
 reads the file in one of three ways:
 
 - A file from etcd may have its pages in any order, so it is read once it is complete.
-- etcdpy sends the records in order and names their first page in a header. Such a file is read while it
-  arrives.
-- If disk space is low, any file is read once it is complete, and each part is freed after it is read.
+- etcdpy sends the records in order and gives the number of their first page in a header. Such a file is read
+  as it arrives.
+- If disk space is low, reading always waits for the complete file, and each part is freed after it is read.
 """
 
 from __future__ import annotations
@@ -33,12 +33,11 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend.long_keys import Row
 
 # Disk space that a transfer leaves free: this fraction of the volume, capped at `RESERVE_BYTES_MAX`. Both
-# values exceed the reserve at which the member would raise NOSPACE (`space.volumes`).
+# values exceed the reserve in `space.volumes`, below which the member would raise NOSPACE.
 RESERVE_SHARE = 0.03
 RESERVE_BYTES_MAX = 384 << 20
-# If free space is below this multiple of the file size, the file is freed while it is read, which is slower.
-# If the values are small, this much space is needed for the file, the new database and the index sort
-# together.
+# If free space is below this multiple of the file size, the file is freed piece by piece as it is read, which
+# is slower. With small values, the file, the new database and the index sort need this much in total.
 ROOMY_RATIO = 5
 HOLE_BYTES_MAX = 1 << 20
 
@@ -46,7 +45,7 @@ _KEY = NAMES[Bucket.KEY]
 
 
 class IncomingFile:
-    """An anonymous temporary bbolt file, so that neither an error nor a crash leaves it behind.
+    """A temporary bbolt file. It has no name, so neither an error nor a crash can leave it behind.
 
     Args:
         records_page: the first page of the `key` bucket, if that bucket's pages come last and in order.
@@ -73,7 +72,7 @@ class IncomingFile:
         self.close()
 
     def close(self) -> None:
-        """Delete the file. Later writes fail, as does a reader thread that is waiting for more data."""
+        """Delete the file. Later writes fail, and so does a reader thread that is waiting for more data."""
         with self._changed, suppress(OSError):  # closing flushes the buffer, which fails on a full volume
             self._changed.notify_all()
             self._file.close()

@@ -1,6 +1,6 @@
 """Arbitrates between snapshots and a pending compaction.
 
-A snapshot reads records from the live database, so compactions pause until it has been sent. Meanwhile no
+A snapshot reads records from the live database, so compactions pause while it is being sent. Meanwhile no
 history is removed and the database grows. To limit the growth, a new snapshot may have to wait for the
 compaction, and an open snapshot is aborted if it is idle or if space runs out.
 
@@ -18,22 +18,22 @@ if TYPE_CHECKING:
     from etcdpy.server.snapshots.stream import OpenSnapshot
     from etcdpy.server.state import State
 
-# A snapshot that has not been read for this long may be aborted for a compaction or a new snapshot.
+# A snapshot that has not been read for this long may be aborted to let a compaction or a new snapshot start.
 IDLE_S_MAX = 30.0
 # Idle timeout for a follower's snapshot when space is running out. Raft sends another snapshot later.
 FOLLOWER_IDLE_S_MAX = 3.0
-# Back-to-back snapshots would starve a compaction. Once it has waited this long, the next snapshot starts
-# only after the compaction has finished or has run for the same time.
+# Back-to-back snapshots would starve a compaction. Once the compaction has waited this long, the next
+# snapshot is held back until the compaction finishes or has itself run for this long.
 TURN_S = 10.0
-# Overlapping snapshots would also starve a compaction. Once it has waited this long, no new client snapshot
-# starts while others are open.
+# Overlapping snapshots would also starve a compaction. Once the compaction has waited this long, no new
+# client snapshot starts while other snapshots are open.
 OVERLAP_S_MAX = 60.0
-# Free fractions of the quota: space is low below `SHORT_SHARE` and almost exhausted below `LAST_SHARE`.
+# Space is low if less than `SHORT_SHARE` of the quota is free, and almost exhausted below `LAST_SHARE`.
 SHORT_SHARE, LAST_SHARE = 0.2, 0.05
 
 
 class PausedCompaction:
-    """Tracks a compaction that snapshots delay: when the delay began and how much space was free then."""
+    """Tracks a compaction delayed by snapshots: when the delay began and how much space was free then."""
 
     def __init__(self, state: State, writable_bytes: Callable[[], int | None], now: float) -> None:
         self._state = state

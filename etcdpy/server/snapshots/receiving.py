@@ -1,10 +1,10 @@
 """Converts a received bbolt file to an etcdpy database, `<index>.snap.db`.
 
-The snapshot message is passed to Raft after that file has been synced. Once the WAL records the snapshot, the
-file replaces the member's database. If the member crashes in between, it installs the file at its next
-startup.
+The snapshot message is passed to Raft after the new database has been synced. Once the WAL records the
+snapshot, the new database replaces the member's current database. If the member crashes in between, it
+installs the new database at its next startup.
 
-A transfer fails before it fills the volume, because the member needs free space to keep running.
+A transfer fails rather than filling the volume, because the member needs free space to keep running.
 """
 
 from __future__ import annotations
@@ -80,17 +80,17 @@ class ReceivedDatabases:
         sync_path(self._directory)
 
     def install(self, index: int, place: Path) -> None:
-        """Replace the database at `place`, which must not be open, with that of the snapshot at `index`.
+        """Replace the database at `place`, which must be closed, with the snapshot received for `index`.
 
         Raises:
-            OSError: there is no such database.
+            OSError: no database was received for that index.
         """
         _remove_lock(place)
         self.path(index).replace(place)
         sync_path(self._directory)
 
     def clean(self, up_to_index: int | None = None) -> None:
-        """Remove the databases up to an index. Without one, as at startup, remove all, even if incomplete."""
+        """Remove the databases up to `up_to_index`. If it is None, remove all, even incomplete ones."""
         if up_to_index is None:
             paths = [*self._directory.glob("*.snap.db"), *self._directory.glob("*.snap.db" + LOCK_SUFFIX)]
         else:
@@ -106,7 +106,7 @@ def _convert(
     leases: set[int] = set()
 
     def after_records() -> Iterator[Row]:
-        """Copy the other buckets, which may arrive last, then free the file to make space for the index."""
+        """Copy the other buckets, which may arrive last. Then free the file to make room for the index."""
         leases.update(_copy_small_buckets(reader, backend))
         source.discard()
         _check_index(backend, head)

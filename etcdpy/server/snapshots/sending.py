@@ -40,12 +40,12 @@ class SnapshotTransfers:
     sent_at: float = -math.inf
 
     def needs_log(self, now: float) -> bool:
-        """Return whether a follower is receiving a snapshot, or just got one and needs the next entries."""
+        """Return whether a follower is receiving a snapshot, or has just finished and needs the log."""
         return self.running > 0 or now - self.sent_at < LOG_KEPT_AFTER_SNAPSHOT_S
 
 
 class _Preparation:
-    """A snapshot that is still being prepared, and the callbacks that wait for it."""
+    """A snapshot that is still being prepared, and the callbacks waiting for it."""
 
     def __init__(self, snapshot: OpenSnapshot, callers: list[Done]) -> None:
         self.snapshot = snapshot
@@ -59,7 +59,7 @@ class SnapshotSender:
     """Prepares a member's snapshots one at a time, and monitors them until they have been read.
 
     All requests that arrive before a snapshot starts share that snapshot. Followers get separate snapshots.
-    Their requests are never rejected, because the cluster needs them and there is at most one per member.
+    Their requests are never rejected: the cluster needs those snapshots, and there is at most one per member.
     """
 
     def __init__(
@@ -146,7 +146,7 @@ class SnapshotSender:
         return self._paused is not None and self._paused.goes_first(is_for_followers=bool(self._followers))
 
     def _may_open_another(self) -> bool:
-        """Return whether another client snapshot may be opened, aborting idle ones if necessary."""
+        """Return whether another client snapshot may be opened. Abort idle snapshots to make room."""
         kept = [snapshot for snapshot in self._still_open() if not snapshot.is_for_followers]
         kept.sort(key=lambda snapshot: snapshot.read_at, reverse=True)
         while len(kept) >= SNAPSHOTS_MAX or sum(one.copied_bytes for one in kept) >= COPIED_BYTES_MAX:
@@ -184,7 +184,7 @@ class SnapshotSender:
         return False
 
     def _end(self, preparation: _Preparation, error: Exception | None) -> None:
-        """Finish a preparation and invoke its callbacks, unless it has already been aborted."""
+        """Finish a preparation and invoke its callbacks. Do nothing if it was already aborted."""
         if preparation is not self._preparation:
             return
         self._preparation = None

@@ -1,9 +1,9 @@
 """Streams the database at one index as a bbolt file, encoding pages on demand without a temporary file.
 
 Holding an LMDB read transaction open would prevent page reuse until the slowest receiver finishes. Only the
-small buckets are therefore copied from a single view. The records of the `key` bucket are read in steps, each
-from the latest state. This is consistent because later writes only append records and compactions are paused.
-The records are read twice, because the file header contains its size and its last page ID.
+small buckets are therefore copied from a single view. The records of the `key` bucket are read in steps, and
+each step reads the latest state. This is consistent because later writes only append records and compactions
+are paused. The records are read twice, because the header must state the file's size and last page ID.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.long_keys import Row
 
-# Approximate bytes of values read per step. Each reader buffers them until its receiver consumes them.
+# Approximate bytes of values read per step. Each reader buffers this much until the receiver consumes it.
 STEP_BYTES = 256 * 1024
 
 _COPIED = [bucket for bucket in ETCD_BUCKETS if bucket not in (Bucket.KEY, Bucket.META)]
@@ -155,7 +155,7 @@ class OpenSnapshot:
 
     @property
     def records_page(self) -> int:
-        """The first page of the `key` bucket. Its leaves are in order, and only the root comes after it."""
+        """The `key` bucket's first page. Its leaves are in order, and only the root follows the bucket."""
         return self._builder.next_page
 
     def pieces(self) -> Iterator[bytes]:

@@ -1,6 +1,6 @@
 """Keeps a member from exceeding its quota or filling its disks.
 
-space                   creates the tasks, and runs them in each heartbeat interval
+space                   creates the tasks, and runs them once per heartbeat interval
 volumes                 measures free disk space, warns, and rejects writes that would fill the disk
 thresholds              when free space counts as low
 delete_size             estimates the disk space that a delete needs
@@ -8,7 +8,7 @@ history_limit           keeps enough space free for a defragmentation
 waiting_flush           retries a flush that failed on a full volume
 quota_compaction        discards old history before the quota is reached (`--compact-on-quota`)
 defragmentation         rewrites the database file
-auto_defragmentation    decides when that frees enough space
+auto_defragmentation    decides when a defragmentation is worthwhile
 own_alarm               raises this member's NOSPACE alarm and records its cause
 alarm_clearing          clears that alarm when there is free space again
 actions                 logs and counts what these tasks do

@@ -23,12 +23,13 @@ if TYPE_CHECKING:
     from etcdpy.server.space_report import SpaceReport
 
 COMMAND = "etcdpyctl alarm disarm"
-# How long the data must fit within the quota before the alarm is cleared. Scripts that compact, defragment
-# and disarm expect the alarm to still be set, and a client that retries an oversized request must not make
-# the alarm flap. The wait is skipped once an automatic defragmentation has freed the space.
+# How long the data must stay within the quota before the alarm is cleared. There are two reasons to wait.
+# Scripts that compact, defragment and disarm expect the alarm to still be set. Also, a client that retries an
+# oversized request must not make the alarm flap. The wait is skipped once an automatic defragmentation has
+# freed the space.
 ROOM_S_MIN = 20.0
-# How long a volume must have free space before its alarm is cleared. This gives a due defragmentation time to
-# start.
+# How long a volume must have free space before its alarm is cleared. If a defragmentation is due, this gives
+# it time to start.
 VOLUME_ROOM_S_MIN = 5.0
 RETRY_S = 0.5
 
@@ -106,7 +107,7 @@ class AlarmClearing:
         return has_room(size_bytes, quota_bytes)
 
     def _why_it_stays(self, alarm: int, member_id: int) -> str:
-        """Return why this member will not clear an alarm, or "" if it may clear it."""
+        """Return why this member will not clear an alarm, or "" if the alarm may be cleared."""
         if alarm != NOSPACE:
             return "only an operator can decide that the data is repaired"
         if member_id != self._member.member_id:
@@ -150,7 +151,7 @@ class AlarmClearing:
             self._log_stays(NOSPACE, self._member.member_id, reason)
             self._end()
             return
-        # Catch up first: an entry that is not applied yet may be an operator setting the alarm.
+        # Catch up first, because an entry that is not applied yet may set the alarm on behalf of an operator.
         self._member.confirm_read(self._clear)
 
     def _clear(self, error: Exception | None) -> None:

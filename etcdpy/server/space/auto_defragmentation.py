@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 # A defragmentation is due if it would free at least this fraction of the file and at least this many bytes.
 FILE_SHARE_MIN = 0.45
 FILE_BYTES_MIN = 8 << 20
-# A defragmentation is also due if the database exceeds `NEAR_QUOTA_SHARE` of the quota and it would free
-# `QUOTA_SHARE_MIN` of the quota.
+# A defragmentation is also due if it would free `QUOTA_SHARE_MIN` of the quota and the database exceeds
+# `NEAR_QUOTA_SHARE` of the quota.
 NEAR_QUOTA_SHARE = 0.8
 QUOTA_SHARE_MIN = 0.1
-# While the full-volume alarm is active, freeing this fraction of the file is enough.
+# While the full-volume alarm is active, a defragmentation only has to free this fraction of the file.
 FULL_FILE_SHARE_MIN = 0.1
 
 CHECK_S = 1.0
@@ -45,12 +45,12 @@ SETTLE_S = 10.0
 URGENT_SETTLE_S = 2.0
 # Delay between the staggered start times of two members.
 TURN_S = 1.0
-# Backoff after a defragmentation. It doubles while the next one becomes due soon afterwards, which means that
-# the file has grown back or did not shrink. An urgent defragmentation skips the backoff, unless the last one
-# failed.
+# Backoff after a defragmentation. It doubles each time another defragmentation becomes due soon afterwards,
+# which means that the file has grown back or did not shrink. An urgent defragmentation skips the backoff,
+# unless the previous attempt failed.
 PAUSE_S_MIN = 30.0
 PAUSE_S_MAX = 6 * 3600.0
-# The backoff is reset when no defragmentation was due for this long. Kubernetes compacts every five minutes.
+# The backoff resets after this long with no defragmentation due. Kubernetes compacts every five minutes.
 CALM_S = 900.0
 
 
@@ -110,7 +110,7 @@ class AutoDefragmentation:
         if not self._member.state.alarms.is_active(NOSPACE):  # staggering would prolong an outage
             start_at += self._turn_s()
         if now >= start_at and self._is_idle():
-            self.is_busy = True  # set early, so that two members that poll each other at once both back off
+            self.is_busy = True  # set early, so that two members polling each other both back off
             self._peers.fetch_space(self._start, needs_size=False)
 
     def _reason(self) -> str:
@@ -127,7 +127,7 @@ class AutoDefragmentation:
         return ""
 
     def _is_urgent(self) -> bool:
-        """Return whether the database exceeds `ROOM_SHARE` of the quota only due to reclaimable space."""
+        """Return whether reclaimable space is all that keeps the database over `ROOM_SHARE` of its quota."""
         state = self._member.state
         size, live, quota = state.backend.quota_bytes, state.backend.live_bytes, state.quota.limit_bytes
         if has_room(size, quota):

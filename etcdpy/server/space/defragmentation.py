@@ -1,4 +1,4 @@
-"""Defragments the backend and writes the same log lines as etcd, which maintenance scripts wait for."""
+"""Defragments the backend. Writes the same log lines as etcd, because maintenance scripts wait for them."""
 
 from __future__ import annotations
 

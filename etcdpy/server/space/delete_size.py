@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 # Deleting a key grows the file by `KEY_COPIES` times the key length, plus `KEY_OVERHEAD_BYTES`.
 KEY_COPIES = 3
 KEY_OVERHEAD_BYTES = 200
-# Row budget of one estimate, in steps. This is enough for the partial segments at both ends of a range.
+# One estimate may read this many steps' worth of rows: enough for the partial segments at both range ends.
 STEPS_MAX = 4
 SAMPLE_KEYS = 32
 
@@ -70,7 +70,7 @@ class _Counter:
             self.keys += self._read(end, range_end, self._rows_left)
 
     def _read(self, key: bytes, range_end: bytes, rows_max: int) -> int:
-        """Return the number of live keys in the first rows of a range, and add them to the sample."""
+        """Add the live keys in the first rows of a range to the sample, and return their number."""
         rows = list(islice(self._store.index_rows(key, range_end), min(rows_max, self._rows_left)))
         self._rows_left -= min(len(rows) + SAMPLE_KEYS, self._rows_left)  # an empty range also costs time
         live = [found for found, entry in rows if len(entry) != TOMBSTONE_BYTES]

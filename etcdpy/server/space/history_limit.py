@@ -1,9 +1,9 @@
 """Limits the growth of history, so that the volume keeps enough free space for a defragmentation.
 
 A compaction does not shrink the file, and may free only a few whole pages. Only a defragmentation returns
-space to the volume, and it needs free space for a copy of the database. History may therefore not grow into
-the last third of the volume. The limit does not apply to current values, because a compaction could not free
-them.
+space to the volume, and it needs free space for a copy of the database. History is therefore not allowed to
+grow into the last third of the volume. The limit does not apply to current values, because a compaction could
+not free them.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ if TYPE_CHECKING:
     from etcdpy.server.scheduler import Job, Scheduler
     from etcdpy.state.mvcc import Store
 
-# Fraction of the volume kept free. It covers a database copy of a quarter of the volume, the reserve, and
-# file system overhead.
+# Fraction of the volume kept free. It leaves room for the reserve, file system overhead, and a database copy
+# that takes a quarter of the volume.
 COPY_SHARE = 1 / 3
 # The limit applies if at least this fraction of the data is history.
 HISTORY_SHARE_MIN = 1 / 3
 # Start measuring the history once the database reaches this fraction of the limit.
 MEASURE_SHARE = 0.5
-# The limit does not apply to a volume smaller than this many WAL segments, which has no space to spare.
+# The limit does not apply to a volume smaller than this many WAL segments, because it has no space to spare.
 VOLUME_SEGMENTS_MIN = 3
 
 
@@ -50,7 +50,7 @@ class HistoryLimit:
         self.is_known = True
 
     def room_bytes(self, volume_bytes: int, log_bytes: int) -> int | None:
-        """Return by how many bytes the database may still grow, or None if the limit does not apply."""
+        """Return how many more bytes the database may grow by, or None if the limit does not apply."""
         backend, limit = self._current_store().backend, database_bytes_max(volume_bytes, log_bytes)
         if volume_bytes < VOLUME_SEGMENTS_MIN * log_bytes or backend.size_bytes < MEASURE_SHARE * limit:
             self.is_known = True

@@ -1,10 +1,10 @@
 """Raises this member's NOSPACE alarm and records its cause.
 
-A member may only clear an alarm that it raised itself, but etcd's alarm bucket does not distinguish that from
-an alarm set by an operator. The member therefore encodes the cause in the request ID of its own proposals, in
-place of the high bits of the timestamp. Whenever it applies such an entry, including after a crash, it stores
-the cause in the same batch, in a bucket that is not replicated. After a snapshot from the leader, the cause
-is unknown, because an operator may have cleared and set the alarm in the meantime.
+A member may only clear an alarm that it raised itself, but etcd's alarm bucket does not record whether a
+member or an operator set the alarm. The member therefore encodes the cause in the request ID of its own
+proposals, in place of the high bits of the timestamp. Whenever it applies such an entry, including after a
+crash, it stores the cause in the same batch, in a bucket that is not replicated. After a snapshot from the
+leader, the cause is unknown, because an operator may have cleared the alarm and set it again in the meantime.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Done, Result
 
 CAUSE_KEY = b"no_space_cause"
-# Number of request ID bits below the cause. Read as a timestamp (see `RequestIds`), such an ID falls on 1
-# January 1970.
+# The cause is stored above this many low bits of the request ID. If such an ID is read as a timestamp (see
+# `RequestIds`), it falls on 1 January 1970.
 LOW_BITS = 32
 
 
@@ -72,7 +72,7 @@ class OwnAlarm:
         self._raise(Cause.VOLUME)
 
     def clear(self, done: Done) -> None:
-        """Propose to deactivate the alarm."""
+        """Propose deactivating the alarm."""
         self._member.propose_internal("alarm", self._request(AlarmRequest.DEACTIVATE), done)
 
     def applied(self, request: AlarmRequest, entry: bytes) -> None:

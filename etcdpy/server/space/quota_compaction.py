@@ -29,12 +29,12 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import BackendError
 
-# Fractions of the quota at which a compaction starts. The leader starts if the data will reach `START_SHARE`
-# within `AHEAD_S`. Followers start later, as a fallback: the leader may be a Go member, lack the flag, or
-# have a larger quota.
+# Fractions of the quota at which a compaction starts. The leader compacts if the data will reach
+# `START_SHARE` within `AHEAD_S`. Followers use a higher threshold, as a fallback: the leader may be a Go
+# member, may not have the flag set, or may have a larger quota.
 START_SHARE = 0.8
 FOLLOWER_START_SHARE = 0.85
-# A compaction aims for this fraction of the quota, but keeps half of the history for watchers.
+# Target size after a compaction, as a fraction of the quota. Half of the history is still kept for watchers.
 TARGET_SHARE = 0.6
 # More than half of the history is compacted if that is needed to stay below `SAFE_SHARE` of the quota, or to
 # get below `RESUME_SHARE` while writes are rejected.
@@ -43,8 +43,7 @@ RESUME_SHARE = 0.85
 # A compaction must free at least this fraction of the quota, unless writes are being rejected.
 GAIN_SHARE_MIN = 0.02
 AHEAD_S = 1.0
-# After a search that found too little, pause for `PAUSE_RATIO` times its duration, and at least
-# `PAUSE_S_MIN`.
+# After a fruitless search, pause for `PAUSE_RATIO` times as long as it took, and at least `PAUSE_S_MIN`.
 PAUSE_RATIO = 10
 PAUSE_S_MIN = 0.5
 # Maximum bytes read per search step.
@@ -101,7 +100,7 @@ class HistorySearch:
         return next_start is not None and self.freed_bytes < self._enough_bytes
 
     def revision_for(self, wanted_bytes: int) -> int:
-        """Return the oldest revision that frees `wanted_bytes`, or the last one searched if none does."""
+        """Return the oldest revision that frees `wanted_bytes`, or else the last revision searched."""
         place = bisect_left(self._marks, wanted_bytes, key=itemgetter(1))
         return self._marks[place][0] if place < len(self._marks) else self._revision
 
@@ -159,7 +158,7 @@ class QuotaCompaction:
         return live + growth >= START_SHARE * quota and live > (TARGET_SHARE + 2 * GAIN_SHARE_MIN) * quota
 
     def _is_refusing(self) -> bool:
-        """Return whether NOSPACE is blocking writes and this member has too much data to clear it."""
+        """Return whether NOSPACE is blocking writes and this member has too much data to clear the alarm."""
         state = self._member.state
         return state.alarms.is_active(NOSPACE) and not has_room(
             state.backend.live_bytes, state.quota.limit_bytes

@@ -2,18 +2,18 @@
 
 from typing import Final
 
-# A volume counts as low if less than this fraction is free, unless the free space is at least
+# A volume is low on space if less than this fraction is free, unless the free space is at least
 # `WARNING_QUOTAS` times the quota plus `PLENTY_BYTES`.
 WARNING_SHARE: Final = 0.2
 WARNING_QUOTAS: Final = 4
-# The writes of one heartbeat interval cannot fill this much free space.
+# More free space than writes can fill in one heartbeat interval.
 PLENTY_BYTES: Final = 1 << 30
-# The share of the database's volume that is reserved for deletes and compactions during an alarm.
+# Fraction of the database volume that is reserved for deletes and compactions during an alarm.
 RESERVE_SHARE: Final = 0.02
 RESERVE_BYTES_MIN: Final = 1 << 20
 RESERVE_BYTES_MAX: Final = 256 << 20
-# A peer with fewer writable bytes than this does not count toward the quorum when a member with a full volume
-# decides whether to exit, because both might exit together.
+# A member with a full volume exits only if its peers have a quorum. A peer with fewer writable bytes than
+# this does not count toward that quorum, because it might exit at the same time.
 PEER_BYTES_MIN: Final = 16 << 20
 
 

@@ -1,9 +1,9 @@
 """Monitors the free space on the volumes that hold the database and the WAL.
 
-If the other members have a quorum, a member with a full volume exits, because a NOSPACE alarm would block
-writes in a healthy cluster. If the quorum depends on the member, it raises the alarm before the volume is
-full, so that reads continue. All members then reject writes before proposing them, because entries that fail
-at apply time would still fill its WAL.
+A member with a full volume exits if the other members have a quorum without it, because a NOSPACE alarm would
+block writes in a healthy cluster. If the quorum depends on the member, the member instead raises the alarm
+before the volume is full, so that reads continue. All members then reject writes before proposing them,
+because entries that fail at apply time would still fill that member's WAL.
 
 Deletes and compactions continue during an alarm, but they need space too. A delete that is too large is
 rejected, and a compaction takes smaller steps. `WaitingFlush` handles the case where the database still
@@ -47,16 +47,15 @@ if TYPE_CHECKING:
 DATA, WAL = "data", "wal"
 # Repeat the warning at this interval, and whenever the free space has halved.
 WARNING_S = 600.0
-# The share of the last log segment that is reserved for deletes and compactions during an alarm.
+# Fraction of the last WAL segment that is reserved for deletes and compactions during an alarm.
 LOG_RESERVE_SHARE = 1 / 16
-# Once less than this fraction of the current WAL segment is left, a defragmentation must leave space for the
-# next segment.
+# A defragmentation must leave room for the next WAL segment once the current one is down to this fraction.
 NEXT_SEGMENT_SHARE = 0.25
 # A request grows the database file by at most this multiple of its size.
 FILE_FACTOR = 2
 PEERS_CHECK_S = 2.0
-# How long the quorum must depend on this member before it counts as needed. Peers take a moment to connect
-# after startup.
+# This member counts as needed only after the quorum has depended on it for this long, because peers take a
+# moment to connect after startup.
 NEEDED_S_MIN = 2.0
 # A delete may use this fraction of the free space, because compacting it later needs space too. Deletes of up
 # to `DELETE_KEYS_MIN` keys are always allowed.
@@ -64,13 +63,14 @@ DELETE_SHARE = 0.5
 DELETE_KEYS_MIN = 100
 # Deletes are not estimated while free space is ample and exceeds this many bytes per key in the store.
 AMPLE_KEY_BYTES = 1000
-# Space needed to remove one record. It copies up to two pages, and LMDB reuses the old pages only several
+# Space needed to remove one record. LMDB copies up to two pages, and cannot reuse the old pages until several
 # flushes later.
 REMOVAL_BYTES = 8 * 4096
 REMOVALS_MIN = 16
-# The WAL is trimmed when a copy of the database would leave space for fewer than this many segments.
+# The WAL is trimmed if fewer than this many segments would fit in addition to a copy of the database.
 FREE_SEGMENTS_MIN = 2.5
-# Minimum volume size in WAL segments: two segments, plus a database of a quarter of the volume and its copy.
+# Minimum volume size, in WAL segments. It allows for two segments, a database that takes a quarter of the
+# volume, and a copy of that database.
 VOLUME_SEGMENTS_MIN = 4
 # After an alarm, writes resume once the writable bytes reach this fraction of the volume.
 RESUME_SHARE = 0.01
@@ -117,7 +117,7 @@ class VolumeMonitor:
         self._needed_since: float | None = None
         self._is_needed = False
         self._peers_due_at: float | None = 0.0  # None while peer reports are being fetched
-        # For each peer, the size of this member's database file at which that peer runs out of space.
+        # For each peer, the size that this member's database file will have when that peer runs out of space.
         self._peer_limits: dict[int, int] = {}
         self._full_peers: list[int] = []
 
@@ -168,7 +168,7 @@ class VolumeMonitor:
         return data is not None and data.available_bytes > self._member.state.backend.defragmented_bytes
 
     def admit(self, request: SizedRequest) -> bool:
-        """Return whether there is enough disk space for a new request. If not, propose the alarm."""
+        """Return whether a new request fits on the disk. Propose the NOSPACE alarm if it does not."""
         size, writable = estimate_size(request), self.writable_bytes
         if not size:
             return True
@@ -203,7 +203,7 @@ class VolumeMonitor:
             raise NoRoomToDelete(max(keys_max // 2, DELETE_KEYS_MIN))
 
     def _room_for_changes(self) -> int:
-        """Return the free bytes in the database file and on its volume once pending writes are flushed.
+        """Return the free bytes in the database file and on its volume, after pending writes are flushed.
 
         The reserve counts as free.
         """
@@ -316,12 +316,12 @@ class VolumeMonitor:
         self._full_peers = [member_id for member_id, limit in self._peer_limits.items() if limit < size]
 
     def _is_peer_full(self) -> bool:
-        """Return whether a peer has raised the alarm and lacks the space to log even rejected entries."""
+        """Return whether a peer has raised the alarm and is too full to log even rejected entries."""
         active = self._member.state.alarms.active
         return bool(active) and any((NOSPACE, member_id) in active for member_id in self._full_peers)
 
     def _is_needed_for_quorum(self, growth_bytes: int = 0) -> bool:
-        """Return whether the other connected voters that have free space are too few for a quorum.
+        """Return whether the other connected voters with free space cannot form a quorum on their own.
 
         Args:
             growth_bytes: the expected growth of every member's database file.

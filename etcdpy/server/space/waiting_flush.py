@@ -1,8 +1,7 @@
 """Handles a flush that failed on a full volume: retries it, or makes the member exit.
 
-Until the flush succeeds, the member keeps all applied changes in memory. The NOSPACE alarm bounds that
-memory, because it blocks new writes. A member that the quorum does not need raises no alarm, so it has to
-exit.
+Until the flush succeeds, the member keeps all applied changes in memory. The NOSPACE alarm limits that memory
+use by blocking new writes. A member that is not needed for the quorum raises no alarm, so it has to exit.
 """
 
 from __future__ import annotations
@@ -15,11 +14,11 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.storage.backend import Backend
 
-# A flush is retried when more disk space is free, and otherwise at this interval, since it may fit into freed
-# pages.
+# A flush is retried whenever more disk space becomes free. It is also retried at this interval, because it
+# may fit into pages freed inside the database file.
 RETRY_S = 30.0
-# Grace period before an unneeded member exits. It takes this long to detect whether the same entry has also
-# filled the peers' volumes.
+# Grace period before a member that is not needed for the quorum exits. It takes this long to detect whether
+# the same entry has also filled the peers' volumes.
 UNNEEDED_S_MAX = 5.0
 
 

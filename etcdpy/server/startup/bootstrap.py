@@ -58,7 +58,7 @@ if TYPE_CHECKING:
 BOOTSTRAP_TERM = 1
 PRIVATE_MODE = 0o700
 
-# The directory in which `etcdpyutl` prepares the content of a data directory.
+# The staging directory in which `etcdpyutl` builds the contents of a data directory.
 STAGING_NAME = "etcdpyutl.tmp"
 
 # Database key under which the member ID and cluster ID are stored.
@@ -83,7 +83,7 @@ class Layout:
 
     @property
     def snap_dir(self) -> Path:
-        """Directory of the raft snapshots and the backend."""
+        """Directory that holds the Raft snapshots and the backend."""
         return self.data_dir / "member" / "snap"
 
     @property
@@ -162,10 +162,10 @@ def make_directories(path: Path) -> list[Path]:
 
 
 def check_data_directory(config: Config, log: Logger) -> None:
-    """Warn about directories that other users can read, and refuse the data of a Go member.
+    """Warn about directories that other users can read, and reject data written by a Go member.
 
     Raises:
-        DataDirectoryError: the directory contains the data of a Go member. Nothing in it has been changed.
+        DataDirectoryError: the directory contains a Go member's data. Nothing in it has been changed.
     """
     where = layout(config)
     for directory in (where.data_dir, where.data_dir / "member", where.snap_dir):
@@ -220,8 +220,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     identity = _identity(recovered.metadata)
     _check_identity(identity, backend, where)
     if backend.get(Bucket.META, STORAGE_VERSION) is not None:
-        # Written by `etcdpyutl migrate` or by an etcd snapshot. A running member uses the cluster version
-        # instead.
+        # Left by `etcdpyutl migrate` or an etcd snapshot. A running member uses the cluster version instead.
         backend.delete(Bucket.META, STORAGE_VERSION)
     state = build_state(config, backend, platform)
     _check_version(state)
@@ -233,8 +232,8 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
         snapshot, wal_log, recovered = _open_log(config, files, limits, snapshot_files)
-    # Force pre-vote for an unused `--join` member. Campaigning alone would raise its term, and the other
-    # founding members would mistake that for an existing cluster.
+    # Force pre-vote for a `--join` member that is still in the bootstrap term. Campaigning on its own would
+    # raise its term, and the other founding members would mistake that for an existing cluster.
     is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
     raft_config = RaftConfig(
         id=identity.member_id,
@@ -265,7 +264,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
-    """Read the cluster membership from a member's WAL and database. Raises the same as `bootstrap`."""
+    """Read the cluster membership from a member's WAL and database. See `bootstrap` for the errors."""
     where = layout(config)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot, wal_log, recovered = _open_log(config, files, DEFAULT_LIMITS, snapshot_files)
@@ -295,7 +294,7 @@ def _open_history(
     recovered: wal.Recovered,
     backend: Backend,
 ) -> History:
-    """Load the history ID. Enable deriving it if the WAL proves that no request has been applied yet."""
+    """Load the history ID. It may be derived later if the WAL proves that no request has been applied yet."""
     index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
     history = History(files, where.wal_dir, log, index)
     # The bootstrap term has no leader, so a snapshot in that term can only come from a restore.
@@ -310,14 +309,14 @@ def _open_history(
         if entry.index > backend.consistent_index or is_request(entry):
             break
         index, term = entry.index, entry.term
-    # If these differ, the database has applied a request, or entries that are missing from the WAL and may be
-    # requests.
+    # If these differ, the database has applied either a request or entries that are missing from the WAL. The
+    # missing entries may have been requests.
     history.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
     return history
 
 
 def check_no_database(where: Layout, databases: Databases) -> None:
-    """Reject a database without a WAL, because it would treat a new WAL's entries as already applied."""
+    """Reject a database without a WAL. The entries of a new WAL would be treated as already applied."""
     if databases.is_empty:
         return
     backend = databases.open()
@@ -436,10 +435,10 @@ def _force_new_cluster(
 def _create_wal(
     where: Layout, cluster: Cluster, files: wal.Files, limits: Limits, *, is_founder: bool
 ) -> None:
-    """Create the WAL of a new member. For a founding member, it lists the initial members.
+    """Create a new member's WAL. A founding member's WAL lists the initial members.
 
     The WAL and its entries are created atomically. Otherwise a crash in between would leave a member with a
-    cluster ID but without the member list, which may have come from DNS or a discovery service.
+    cluster ID but no member list. That list may have come from DNS or a discovery service.
     """
     for name in (HISTORY_NAME, FORCED_NAME):  # left over if only the segments of an old WAL were deleted
         wal.remove_file(files, where.wal_dir / name)
@@ -467,7 +466,7 @@ def first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:
 def _open_log(
     config: Config, files: wal.Files, limits: Limits, snapshots: wal.SnapshotFiles
 ) -> tuple[WireSnapshot | None, wal.Log, wal.Recovered]:
-    """Open the WAL at the newest snapshot that it records as committed, reading the WAL only once."""
+    """Open the WAL at the newest committed snapshot. The WAL is read only once."""
     wal_dir = layout(config).wal_dir
     open_at = partial(
         wal.Log.open, wal_dir, segment_bytes=limits.segment_bytes, segments_max=config.max_wals, files=files
@@ -484,7 +483,7 @@ def _open_log(
 
 
 def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None:
-    """Check that the database and WAL belong to the same member. Stamp a new database with its IDs."""
+    """Check that the database and WAL belong to the same member. Store the IDs in a new database."""
     ids = (identity.member_id, identity.cluster_id)
     stored = backend.get(Bucket.IDENTITY, IDENTITY_KEY)
     if stored is None:
@@ -503,9 +502,9 @@ def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None
 def _check_log_end(log: wal.Log, backend: Backend) -> None:
     """Check that a single-member cluster's WAL contains every entry that the database has applied.
 
-    In a larger cluster, the database may be ahead of an unsynced WAL, because the other members have the
-    missing entries. etcd only checks this with --force-new-cluster; without that flag, its single member
-    starts but never completes a write.
+    In a larger cluster, the database is allowed to be ahead of an unsynced WAL, because the other members
+    have the missing entries. etcd only checks this with --force-new-cluster; without that flag, a single etcd
+    member in this state starts but never completes a write.
     """
     applied, last = backend.consistent_index, log.last_index
     if applied > last:

@@ -1,4 +1,4 @@
-"""Opens a member's database, and replaces it with one received in a snapshot."""
+"""Opens a member's database, and replaces it with a database received in a snapshot."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class DatabaseFiles:
         return backend
 
     def _handle_lock_error(self, error: OSError) -> None:
-        """Raise an mlock error at startup. Later, only log it, because the lock affects only speed."""
+        """Raise an mlock error during startup. After startup, just log it, since mlock only affects speed."""
         if self._is_starting:
             raise error
         self._log.warn("database is not completely locked in memory", error=str(error))

@@ -3,8 +3,8 @@
 The flag recovers a cluster that has lost its quorum. The entries remove all other members. They are written
 to the WAL as already committed, because no quorum could commit them. The member then starts as usual.
 
-All existing entries in this member's WAL are kept. etcd discards the entries after the saved commit index,
-but that index is saved lazily, and the last entries may have been acknowledged to a client. An elected leader
+All existing entries in this member's WAL are kept, whereas etcd discards those after the saved commit index.
+That index is saved lazily, so the later entries may have been acknowledged to a client. An elected leader
 would commit them too.
 """
 
@@ -88,7 +88,7 @@ def _members_at(membership: Membership, applied: int, log: Sequence[WireEntry]) 
 
 
 def _changes(member_id: int, peer_urls: Sequence[str], learner_by_id: dict[int, bool]) -> list[ConfChange]:
-    """Return the configuration changes that leave this member as the only member and a voter."""
+    """Return the configuration changes that make this member a voter and remove all other members."""
     changes = []
     if member_id not in learner_by_id:
         added = ChangeContext(MemberRecord(member_id, tuple(peer_urls)))

@@ -1,8 +1,9 @@
 """Creates the root user of a new cluster, with the password given at startup, and enables auth.
 
 This happens before the client port opens, so the cluster is never reachable without authentication. Every
-founding member does it, and steps that another member has already done are not errors. An interrupted setup
-is completed at the next startup. Nothing happens if the users were changed later or auth was disabled.
+founding member runs the setup, and it is not an error if another member has already done a step. An
+interrupted setup is completed at the next startup. The setup is skipped if the users have since been changed
+or auth has been disabled.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def _propose(member: Member, steps: list[tuple[str, Message]], done: Created) ->
             member.log.info("authentication is enabled", user=ROOT)
             done(None)
         elif len(steps) > 1:
-            # Ignore errors until the last step, because another founding member may have done this one first.
+            # Ignore errors before the last step, because another founding member may have done the same step.
             _propose(member, steps[1:], done)
         else:
             done(result.error)
