@@ -82,7 +82,7 @@ class InvalidAuthToken(AuthError):
 
 
 class InvalidAuthMgmt(AuthError):
-    """The change would remove the root user's access, or grants a permission with an invalid range."""
+    """The change would remove the root user's access, or grant a permission with an invalid range."""
 
 
 class AuthOldRevision(AuthError):

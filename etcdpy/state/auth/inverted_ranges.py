@@ -88,7 +88,7 @@ class PermissionTree:
             node.is_red = False
 
     def _rotate(self, node: _Node, side: int) -> None:
-        """Rotate a subtree: move `node` down toward `side`, and move its opposite child up."""
+        """Rotate a subtree: move `node` down toward `side`, and move its child on the other side up."""
         child = node.children[1 - side]
         assert child is not None, "no child to move up"
         moved = node.children[1 - side] = child.children[side]

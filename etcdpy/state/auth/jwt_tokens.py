@@ -68,7 +68,7 @@ class Keys:
 
 
 class JwtTokens(Tokens):
-    """Tokens with one signing method and one key. Verifying one needs neither state nor a log entry.
+    """Tokens with one signing method and one key. Verifying a token needs no state and no log entry.
 
     Disabling auth or changing a user increments the auth revision, which makes all tokens stale.
     """
@@ -109,7 +109,7 @@ class JwtTokens(Tokens):
             raise TokenNotSigned from error
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
-        """Return the user of a token and the revision at which it was signed, None for an invalid token."""
+        """Return a token's user and the revision at which it was signed, or None if the token is invalid."""
         try:
             payload = self._jws.decode(token, self._keys.verifying, algorithms=[self._method])
             claims = json.loads(payload)
@@ -135,7 +135,7 @@ class JwtTokens(Tokens):
 
 
 class _AnySecret(HMACAlgorithm):
-    """HMAC with a secret of any form and length, as in etcd."""
+    """An HMAC algorithm that accepts a secret of any form and length, as etcd does."""
 
     def prepare_key(self, key: str | bytes) -> bytes:
         return key if isinstance(key, bytes) else key.encode()
@@ -197,7 +197,7 @@ def _public_key(pem: bytes) -> object:
 
 
 def _number(value: object) -> float | None:
-    """Return a claim if it is a finite number, None otherwise."""
+    """Return the value of a claim if it is a finite number, otherwise None."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         return None
     return value if isinstance(value, int) or math.isfinite(value) else None

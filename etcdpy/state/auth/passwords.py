@@ -53,17 +53,17 @@ def password_matches(password: str, hashed: bytes) -> bool:
 
 
 def dummy_hash(cost: int) -> bytes:
-    """Return a hash that matches no password, but takes as long to compare as a real one."""
+    """Return a hash that matches no password, but takes as long to check as a real hash."""
     return b"$%b$%02d$" % (_REVISION, cost) + b"." * _SALT_AND_HASH_LETTERS
 
 
 def password_id(hashed: bytes) -> str:
-    """Return an id for a password hash. It reveals nothing, because the hash has a random salt."""
+    """Return an id for a password hash. The id reveals nothing about the password, as the hash is salted."""
     return sha256(hashed).hexdigest()[:16]
 
 
 def effective_cost(cost: int) -> int:
-    """Return the value of `--bcrypt-cost`, or the default if bcrypt does not support it."""
+    """Return the value of `--bcrypt-cost`, or the default cost if the value is outside bcrypt's range."""
     return cost if COST_MIN <= cost <= COST_MAX else COST_DEFAULT
 
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 INSERTION_MAX = 12
 """Go sorts up to this many elements with insertion sort, which is stable."""
 SHIFTING_MIN = 50
-"""From this size on, Go first shifts misplaced elements into position, which here equals a stable sort."""
+"""For lists this long, Go first shifts misplaced elements into place. Here that acts as a stable sort."""
 
 _WORD = 2**64 - 1
 _by_key = operator.attrgetter("key")
@@ -94,7 +94,7 @@ def _median(items: list[Permission], places: list[int]) -> tuple[int, bool]:
 
 
 def _scatter(items: list[Permission], start: int, end: int) -> None:
-    """Swap three middle elements with pseudo-random others, using Go's deterministic generator."""
+    """Swap the three middle elements with elements chosen by Go's deterministic pseudo-random generator."""
     random = size = end - start
     for place in range(start + size // 4 * 2 - 1, start + size // 4 * 2 + 2):
         random ^= random << 13 & _WORD

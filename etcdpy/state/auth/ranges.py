@@ -29,7 +29,7 @@ def _end_of(key: bytes, range_end: bytes) -> RangeEnd:
 
 
 def is_valid_range(key: bytes, range_end: bytes) -> bool:
-    """Return whether a permission may have this range: it needs a key and must not be empty."""
+    """Return whether a range is valid in a permission: it must have a start key and must not be empty."""
     return bool(key) and (not range_end or range_end == TO_THE_END or key < range_end)
 
 
@@ -73,7 +73,7 @@ class KeyRanges:
         return reached is not None
 
     def end_at(self, key: bytes) -> RangeEnd | None:
-        """Return the end of an interval of the union that contains the key, or None if there is none."""
+        """Return the end of an interval that contains the key, or None if no interval contains it."""
         place = bisect_right(self._starts, key) - 1
         end = self._ends[place] if place >= 0 and (0, key) < self._ends[place] else None
         for shared in self._shared:

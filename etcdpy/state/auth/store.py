@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.membership import BucketWriter
 
 ROOT: Final = "root"
-"""Name of the admin user, which must exist while auth is enabled, and of the role with all permissions."""
+"""The name of the admin user and of the role with all permissions. The user must exist while auth is on."""
 
 _ROOT: Final = ROOT.encode()
 
@@ -58,7 +58,7 @@ FIRST_REVISION: Final = 1
 _BEARER: Final = "Bearer "
 _READING = (Permission.READ, Permission.READWRITE)
 _WRITING = (Permission.WRITE, Permission.READWRITE)
-# A role with at least this many permissions has its key ranges merged once and shared by all its users.
+# For a role with at least this many permissions, the key ranges are merged once and shared by its users.
 SHARED_PERMISSIONS_MIN: Final = 32
 _ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
 
@@ -163,7 +163,7 @@ class AuthStore:
             self._check_keys(info, key, range_end, 1)
 
     def permitted_end(self, info: AuthInfo, key: bytes, *, writes: bool) -> bytes | None:
-        """Check access to `key`. Return the end of a permitted range that contains it, or None if unbounded.
+        """Check access to `key`, and return the end of a permitted range around it (None if it has no end).
 
         Raises the same errors as `check_read`.
         """
@@ -196,7 +196,7 @@ class AuthStore:
         return AuthInfo(ROOT, self.revision) if self.is_enabled else NO_USER
 
     def is_admin(self, info: AuthInfo) -> bool:
-        """Return whether a user has the root role, or auth is disabled."""
+        """Return True if the user has the root role or if auth is disabled."""
         return not self.is_enabled or info.username in self._admins
 
     def has_role(self, username: str, role: str) -> bool:
@@ -268,7 +268,7 @@ class AuthStore:
         return pb.AuthDisableResponse()
 
     def status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Return whether auth is enabled, and the revision."""
+        """Return the auth revision and whether auth is enabled."""
         return pb.AuthStatusResponse(enabled=self.is_enabled, authRevision=self.revision)
 
     # Users.
@@ -317,7 +317,7 @@ class AuthStore:
         return pb.AuthUserChangePasswordResponse()
 
     def user_grant_role(self, request: pb.AuthUserGrantRoleRequest) -> pb.AuthUserGrantRoleResponse:
-        """Grant a role to a user. The root role can be granted before it exists."""
+        """Grant a role to a user. The root role can be granted even if it has not been created yet."""
         user = self._user(request.user)
         if request.role != ROOT:
             self._role(request.role)
@@ -417,7 +417,7 @@ class AuthStore:
     def role_revoke_permission(
         self, request: pb.AuthRoleRevokePermissionRequest
     ) -> pb.AuthRoleRevokePermissionResponse:
-        """Revoke the permissions of a role on exactly this range."""
+        """Revoke a role's permissions for exactly this key range."""
         role = self._role(request.role)
         revoked = (request.key, request.range_end)
         kept = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]

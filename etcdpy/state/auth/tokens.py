@@ -47,7 +47,7 @@ NO_USER: Final = AuthInfo("", 0)
 
 
 class Tokens:
-    """A token provider (`--auth-token`). The defaults create no tokens, accept none and keep no state."""
+    """A token provider (`--auth-token`). This base class is stateless, and creates and accepts no tokens."""
 
     def new_token_prefix(self) -> str:
         """Return the random part of a new token. It goes into the log, so all members create the same token.
@@ -58,7 +58,7 @@ class Tokens:
         raise AuthFailed
 
     def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
-        """Create the token of a login when its log entry `index` is applied.
+        """Create the token for a login. Called when the login's log entry, at `index`, is applied.
 
         Raises:
             VerifyOnlyKey, TokenNotSigned: this member cannot sign.
@@ -74,10 +74,10 @@ class Tokens:
         return 0
 
     def enable(self) -> None:
-        """Start to accept tokens, after auth has been enabled."""
+        """Start accepting tokens. Called when auth is enabled."""
 
     def disable(self) -> None:
-        """Remove all tokens, after auth has been disabled."""
+        """Remove all tokens. Called when auth is disabled."""
 
     def invalidate_user(self, username: str) -> None:
         """Remove the tokens of a user that was deleted or has a new password."""
@@ -99,7 +99,7 @@ class SimpleTokens(Tokens):
         self._ttl_s = ttl_s if ttl_s > 0 else TTL_DEFAULT_S
         self._clock = clock
         self._is_enabled = False
-        # Maps each token to (user, time of last use), least recently used first, so expired ones come first.
+        # Maps each token to (user, time of last use). Sorted by last use, so expired tokens come first.
         self._uses: OrderedDict[str, tuple[str, float]] = OrderedDict()
         self._tokens_by_user: dict[str, set[str]] = {}
 

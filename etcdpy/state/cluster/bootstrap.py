@@ -60,7 +60,7 @@ def join_cluster(
     running: Iterable[MemberRecord],
     resolve: Resolve | None = None,
 ) -> Cluster:
-    """Return the running cluster, with its member ids and the member names from `--initial-cluster`.
+    """Return the running cluster, combining its member ids with the names from `--initial-cluster`.
 
     Raises:
         BootstrapError: the flag does not list exactly the running members.
@@ -86,7 +86,7 @@ def join_cluster(
 def find_match(
     member: MemberRecord, listed: Sequence[tuple[str, Sequence[str]]], resolve: Resolve | None
 ) -> tuple[tuple[str, Sequence[str]] | None, str | None]:
-    """Return (the matching name and URLs in `listed`, None), or (None, the last reason for a mismatch)."""
+    """Find `member` in `listed`. Return ((name, URLs), None), or (None, the reason for the last mismatch)."""
     reason: str | None = None
     for item in listed:
         reason = url_difference(member.peer_urls, item[1], resolve)
@@ -143,7 +143,7 @@ def check_advertised_urls(
 
 
 def check_not_bootstrapped(local: MemberRecord, running: Iterable[MemberRecord]) -> None:
-    """Raise if the peers list the local member as already started, which means that it lost its data."""
+    """Raise if the peers report that this member has run before, which means that it lost its data."""
     for member in running:
         if member.id == local.id and member.client_urls:
             raise BootstrapError(f"member {format_id(local.id)} has already been bootstrapped")
@@ -161,7 +161,7 @@ def initial_conf_changes(members: Iterable[MemberRecord]) -> list[ConfChange]:
 
 
 def new_member(peer_urls: Sequence[str], added_at: int, *, is_learner: bool = False) -> MemberRecord:
-    """Create the member that `member add` adds. Raises BadUrl if there is no URL."""
+    """Create the record of a new member for `member add`. Raises BadUrl if `peer_urls` is empty."""
     if not peer_urls:
         raise BadUrl("no valid URLs given")
     urls = tuple(sorted(peer_urls))

@@ -18,7 +18,7 @@ class Stage(StrEnum):
     """How far a member has progressed in bootstrapping a cluster."""
 
     EMPTY = "empty"
-    """The member has no data and is waiting."""
+    """The member has no data and is waiting to bootstrap or join a cluster."""
     FOUNDED = "founded"
     """The member's log has only the initial membership. It has not voted or stored a leader's entries."""
     HISTORY = "history"

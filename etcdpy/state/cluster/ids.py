@@ -30,7 +30,7 @@ def member_id(peer_urls: Iterable[str], token: str = "", added_at: int | None = 
 
 
 def cluster_id(member_ids: Iterable[int]) -> int:
-    """Return the id of a cluster from its initial members. Later membership changes do not affect it."""
+    """Derive a cluster's id from its initial members. Later membership changes do not affect the id."""
     return _first_eight_bytes(b"".join(id_.to_bytes(8, "big") for id_ in sorted(member_ids)))
 
 

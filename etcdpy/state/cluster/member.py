@@ -27,7 +27,7 @@ class MalformedMember(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class MemberRecord:
-    """A configured member. Its name and client URLs are empty until it has started and published them."""
+    """A cluster member. Its name and client URLs are empty until it starts and publishes them."""
 
     id: int
     peer_urls: tuple[str, ...] = ()
@@ -78,12 +78,12 @@ def decode_member(data: bytes) -> MemberRecord:
 
 
 def encode_members(members: Iterable[MemberRecord]) -> bytes:
-    """Encode the array of `GET /members`, sorted by id, without the final newline."""
+    """Encode the JSON array that `GET /members` returns, sorted by id and without the final newline."""
     return go_json([member_fields(member) for member in sorted(members, key=lambda member: member.id)])
 
 
 def decode_members(data: bytes) -> list[MemberRecord]:
-    """Decode the array of `GET /members`. Raises MalformedMember if it is invalid or empty."""
+    """Decode the JSON array that `GET /members` returns. Raises MalformedMember if it is invalid or empty."""
     array = load_json(data)
     if not isinstance(array, list) or not array:
         raise MalformedMember("not an array of members")

@@ -72,7 +72,7 @@ class MemberNotFound(MembershipError):
 
 
 class PeerUrlExists(MembershipError):
-    """Another member has one of the peer URLs."""
+    """Another member already uses one of the peer URLs."""
 
     text = "membership: peerURL exists"
 
@@ -84,7 +84,7 @@ class MemberNotLearner(MembershipError):
 
 
 class TooManyLearners(MembershipError):
-    """The limit of `--max-learners` is reached."""
+    """The cluster already has as many learners as `--max-learners` allows."""
 
     text = "membership: too many learner members in cluster"
 
@@ -106,7 +106,7 @@ class BucketWriter(Protocol):
 
 
 class MembershipObserver(Protocol):
-    """Is notified of each membership change that a log entry causes."""
+    """Callbacks for the membership changes that log entries cause."""
 
     def configuration_changed(self, change: ConfChange) -> None:
         """Called after a configuration change has been applied."""
@@ -181,7 +181,7 @@ class Membership:
         return ConfState([member.id for member in self.voters], [member.id for member in self.learners])
 
     def encode_members(self) -> bytes:
-        """Return the JSON array of `GET /members`, without the final newline."""
+        """Encode the JSON array that `GET /members` returns, without the final newline."""
         return encode_members(self._members.values())
 
     # Changes from the log.
@@ -215,7 +215,7 @@ class Membership:
             return self._remove(change.node_id)
         context = self._context_of(change)
         if change.type == ConfChangeType.UPDATE_NODE:
-            # Only the URLs change: a learner remains one, and the name is published by the member itself.
+            # Only the URLs change. A learner stays a learner, and the member publishes its name itself.
             return self._save(replace(self._members[change.node_id], peer_urls=context.member.peer_urls))
         if context.is_promote:
             return self._save(replace(self._members[change.node_id], is_learner=False))
@@ -252,7 +252,7 @@ class Membership:
         """Return whether the started voters would still form a quorum after adding a voter."""
         started = self._started_voters()
         if started == 1 and len(self.voters) == 1:
-            # Special case: a one-member cluster could never grow, because the new quorum is two of two.
+            # Without this exception a one-member cluster could never grow: the new quorum is two of two.
             return True
         return started >= quorum(len(self.voters) + 1)
 
@@ -286,7 +286,7 @@ class Membership:
             raise CorruptMembership(f"membership in the backend: {error}") from error
 
     def replace(self, state: ClusterState) -> None:
-        """Replace members and version, and add removed ids. The downgrade does not change."""
+        """Replace the members and the version, and add the ids of removed members. Keep any downgrade."""
         for member in self.members:
             if member.id not in state.members:
                 self._delete(member.id)

@@ -83,7 +83,7 @@ class Url(str):
 
 
 def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
-    """Parse and sort URLs, keeping duplicates as etcd does. Raises BadUrl if invalid or empty."""
+    """Parse and sort URLs, keeping duplicates like etcd. Raises BadUrl for a bad URL or an empty list."""
     urls = sorted(map(Url.parse, texts))
     if not urls:
         raise BadUrl("no valid URLs given")
@@ -149,7 +149,7 @@ def check_authority(given: str, authority: str) -> None:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether a name or IP address always means this machine."""
+    """Return whether a host name or IP address always refers to the local machine."""
     if host == "localhost" or host.endswith(".localhost"):
         return True
     try:
@@ -195,7 +195,7 @@ def is_ip(host: str) -> bool:
 
 
 def parse_initial_cluster(text: str) -> dict[str, tuple[Url, ...]]:
-    """Parse `name=url,name=url`. Return sorted URLs by name; a repeated name has several URLs."""
+    """Parse `name=url,name=url` into each name's sorted URLs. A name may appear more than once."""
     urls_by_name: dict[str, list[str]] = {}
     for part in text.split(","):
         if part:

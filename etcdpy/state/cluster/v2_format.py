@@ -32,7 +32,7 @@ RAFT_ATTRIBUTES, ATTRIBUTES = "raftAttributes", "attributes"
 
 
 class MalformedStore(ValueError):
-    """A v2 store dump or request is not valid membership data."""
+    """A v2 store dump or v2 request does not contain valid membership data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ def decode_request(method: str, path: str, value: str) -> PublishedAttributes | 
     """Decode a v2 request that publishes attributes or sets the cluster version.
 
     Raises:
-        MalformedStore: it is another request, or its value is invalid.
+        MalformedStore: the request is of another kind, or its value is invalid.
     """
     parts = path.split("/")
     try:

@@ -1,8 +1,8 @@
-"""Versions of members, and the choice of the cluster version.
+"""Member versions, and the choice of the cluster version.
 
 The cluster version is the lowest `major.minor` of all members and decides which features are enabled. It
-rises only when all members are known to be new enough. It falls only by one minor version, in a downgrade
-that an operator has started. While the version of any member is unknown, the cluster version does not change.
+rises only when all members are known to be new enough. It falls only when an operator starts a downgrade, and
+then by one minor version. While the version of any member is unknown, the cluster version does not change.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Version:
         return f"{self.major}.{self.minor}"
 
 
-# The cluster version while the members' versions are unknown; every 3.x member supports it.
+# The cluster version to use until the members' versions are known. Every 3.x member supports it.
 MIN_CLUSTER_VERSION = Version(3, 0)
 
 

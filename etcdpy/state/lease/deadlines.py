@@ -71,6 +71,6 @@ class Deadlines:
                 self._heap, self._old_heap = old, self._heap
             return
         for _ in range(min(REBUILD_ENTRIES_PER_CHANGE, len(old))):
-            entry = old.pop()  # a heap without its last entry is still a heap
+            entry = old.pop()  # removing the last entry preserves the heap invariant
             if serials.get(entry[2]) == entry[1]:
                 heapq.heappush(self._heap, entry)

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
 TTL_MAX_S: Final = 9_000_000_000
-# Default limit on the leases or queue entries that one call visits.
+# Default for the maximum number of leases or queue entries that one call visits.
 ROWS_MAX: Final = 1024
 CHECKPOINT_INTERVAL_S: Final = 300
 # A revocation that is not applied within etcd's request timeout is proposed again.
@@ -69,11 +69,11 @@ class LeaseBackend(Protocol):
 
 
 class Timing:
-    """Timing state shared by all leases of a lessor, so that a leader change need not update each lease.
+    """Timing state shared by all leases of a lessor, so that a leader change does not touch each lease.
 
     Attributes:
         promotion: sequence number of the current promotion, or 0 if the lessor is not primary.
-        resumed_at: the start of the TTL for leases that were not renewed since the promotion.
+        resumed_at: the start of the TTL for leases that have not been renewed since the promotion.
     """
 
     def __init__(self) -> None:
@@ -128,7 +128,7 @@ class Lease:
 
     @property
     def has_expired(self) -> bool:
-        """Whether the primary has decided to revoke the lease. This happens after `expires_at`."""
+        """Whether the primary has decided to revoke the lease, which it does only after `expires_at`."""
         return self.expired_in == self._timing.promotion
 
     @property
@@ -229,20 +229,20 @@ class Lessor:
         return self._leases.get(lease_id)
 
     def keys(self, lease_id: int) -> list[bytes]:
-        """Return the keys of a lease in order."""
+        """Return the keys attached to a lease, sorted."""
         self.visited += self.count_keys(lease_id)
         return sorted(self._get(lease_id).keys)
 
     def count_keys(self, lease_id: int) -> int:
-        """Return the number of keys of a lease."""
+        """Return the number of keys attached to a lease."""
         return len(self._get(lease_id).keys)
 
     def leases(self) -> list[Lease]:
-        """Return all leases in any order. This only copies references."""
+        """Return all leases, in no particular order. The `Lease` objects are not copied."""
         return list(self._leases.values())
 
     def time_to_live(self, lease_id: int, now: float) -> int:
-        """Return the remaining whole seconds, zero or less if the lease has expired. Primary only."""
+        """Return the remaining TTL in whole seconds (zero or less if expired). Only works on the primary."""
         lease = self._get(lease_id)
         self._check_primary()
         self._start_if_new(lease, now)
@@ -251,7 +251,7 @@ class Lessor:
     # Changes by applied log entries.
 
     def grant(self, lease_id: int, ttl: int) -> Lease:
-        """Create a lease. A TTL below the minimum is raised to it."""
+        """Create a lease. A TTL below the minimum is rounded up to the minimum."""
         if lease_id == NO_LEASE:
             raise LeaseNotFound("lease id 0 means no lease")
         if ttl > TTL_MAX_S:
@@ -269,7 +269,7 @@ class Lessor:
         return lease
 
     def revoke(self, lease_id: int) -> list[bytes]:
-        """Remove a lease and return its keys in order. The caller has to delete them."""
+        """Remove a lease and return its keys, sorted. The caller has to delete the keys."""
         lease = self._get(lease_id)
         keys = sorted(lease.keys)
         self.visited += len(keys)
@@ -284,7 +284,7 @@ class Lessor:
         return keys
 
     def move_key(self, key: bytes, lease_id: int) -> None:
-        """Attach `key` to another lease, or to none (0)."""
+        """Attach `key` to the given lease, or detach the key if `lease_id` is 0."""
         previous = self.lease_by_key.get(key, NO_LEASE)
         if previous == lease_id:
             return
@@ -303,20 +303,20 @@ class Lessor:
         self.lease_by_key[key] = lease_id
 
     def detach(self, lease_id: int, key: bytes) -> None:
-        """Detach a key if it is attached to this lease. The lease may be missing."""
+        """Detach a key if it is attached to this lease. Do nothing if the lease does not exist."""
         if self.lease_by_key.get(key) != lease_id:
             return
         del self.lease_by_key[key]
         del self._leases[lease_id].keys[key]
 
     def checkpoint(self, lease_id: int, remaining: int, *, persist: bool = True) -> None:
-        """Set the remaining TTL for the next leader; 0 clears it. A missing lease is ignored."""
+        """Record the remaining TTL for the next leader, or clear it if 0. Unknown leases are ignored."""
         lease = self._leases.get(lease_id)
         if lease is None:
             return
         timing = self._timing
         if self.is_primary and lease.timed_in != timing.promotion:
-            # Fix the deadline now, because it would otherwise be derived from the new `remaining_ttl`.
+            # Set the deadline now, because it would otherwise be derived from the new `remaining_ttl`.
             lease.timed_in, lease.stall_mark = timing.promotion, 0.0
             lease.ends_at = timing.resumed_at + lease.next_ttl
         lease.remaining_ttl = remaining
@@ -355,7 +355,7 @@ class Lessor:
     def renew(self, lease_id: int, now: float) -> int:
         """Restart the TTL of a lease and return the TTL in seconds.
 
-        If `has_checkpoint`, the caller has to commit a checkpoint of 0 before it confirms the renewal.
+        If `has_checkpoint` is true, the caller must commit a checkpoint of 0 before confirming the renewal.
         Otherwise the next leader would use the old checkpoint and revoke the lease too early.
         """
         self._check_primary()
@@ -368,7 +368,7 @@ class Lessor:
 
     @property
     def stalls(self) -> Stalls:
-        """The stalls since the promotion, which extend the deadlines. The caller reports them."""
+        """The stalls since the promotion, which extend the deadlines. The caller has to record them here."""
         return self._timing.stalls
 
     def expired(self, now: float, limit: int = ROWS_MAX, *, grace_s: float = 0.0) -> list[int]:
@@ -415,7 +415,7 @@ class Lessor:
         return self.is_primary and self._checkpoints.has_due(now)
 
     def checkpoints_due(self, now: float) -> list[tuple[int, int]]:
-        """Return (lease id, remaining seconds) for the next batch of leases that are due a checkpoint."""
+        """Return (lease id, remaining seconds) for the next batch of leases that need a checkpoint."""
         due: list[tuple[int, int]] = []
         for _ in range(self._rows_max):
             if not self.has_checkpoints_due(now):
@@ -441,7 +441,7 @@ class Lessor:
         return lease.remaining_ttl != 0 or lease.id in self._checkpointing
 
     def when_revoked(self, lease_id: int, done: Callable[[], None]) -> None:
-        """Call `done` when the lease is revoked or the lessor demoted, or now if either has happened."""
+        """Call `done` as soon as the lease is gone or the lessor is not primary, which may be at once."""
         if lease_id in self._leases and self.is_primary:
             self._revoke_waiters.setdefault(lease_id, []).append(done)
         else:
@@ -495,7 +495,7 @@ class Lessor:
         lease.stall_mark = timing.stalls.mark(now)
 
     def _schedule_checkpoint(self, lease: Lease, now: float) -> None:
-        # Schedule it even if the lease would expire first, because a renewal does not schedule one.
+        # Schedule a checkpoint even if the lease would expire first, because renewals do not schedule any.
         if lease.ttl > self._checkpoint_interval_s:
             self._checkpoints.schedule(lease.id, now + self._checkpoint_interval_s)
 

@@ -9,8 +9,8 @@ from typing import Final
 
 # A check that is late by more than this counts as a stall rather than as normal load.
 STALL_MIN_S: Final = 0.05
-# Time reserved for detecting an expiry and applying the revocation, so that a lease ends within twice its
-# TTL.
+# Time reserved for detecting an expiry and applying the revocation, so that a lease never lasts longer than
+# twice its TTL.
 REVOCATION_S: Final = 2.0
 _LONGEST_MAX: Final = 16
 
@@ -21,15 +21,15 @@ class Stalls:
     def __init__(self) -> None:
         self._total_s = 0.0
         self._due_at = float("inf")
-        # Each stall that is longer than all later ones, oldest first, as (total stall time at its end,
-        # length).
+        # The stalls that were longer than every later stall, oldest first. Each item is (total stall time
+        # when the stall ended, length of the stall).
         self._longest: list[tuple[float, float]] = []
 
     def check(self, now: float, next_at: float, blocked_s: float = 0.0) -> None:
-        """Record a stall if this check is late, and expect the next one at `next_at`.
+        """Record a stall if this check is late. The next check is due at `next_at`.
 
         Args:
-            blocked_s: how long renewals have waited since the last check, although the process was running.
+            blocked_s: how long renewals were blocked since the last check while the process kept running.
         """
         stall_s = max(self._overdue_s(now), blocked_s)
         self._due_at = next_at

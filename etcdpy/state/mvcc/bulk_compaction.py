@@ -21,7 +21,7 @@ _LINKS: Final = Bucket.LINKS.value
 def remove_replaced_records(backend: Backend, revision: int, after_step: Callable[[], None]) -> None:
     """Remove the links up to a compacted revision, and the replaced records that they point to.
 
-    Tombstones that no link points to remain. The compaction that `Compactor.restart` schedules removes them.
+    Tombstones that no link points to are left for the compaction that `Compactor.restart` schedules.
 
     Args:
         backend: must not be used concurrently, or after an error.

@@ -52,9 +52,9 @@ SCHEDULED: Final = b"scheduledCompactRev"
 FINISHED: Final = b"finishedCompactRev"
 
 NOTHING_COMPACTED: Final = -1
-# To prepare its hash, a large compaction reads at most this many records per record that it removes.
+# To prepare its hash, a large compaction may read this many records for each record that it removes.
 TAIL_ROWS_PER_LINK: Final = 8
-# Maximum pages of links per window (sorted together). With 1,000 links per page, a window takes 18 MB.
+# Maximum pages of links that are sorted together as one window. At 1,000 links per page, that is 18 MB.
 WINDOW_RUNS_MAX: Final = 1024
 
 
@@ -111,7 +111,7 @@ class Compaction:
             self._hashes.add(self._hash)
 
     def _read_tail_if_large(self) -> Iterator[bool]:
-        """Digest the records since the previous compaction by page, if per-record digests may not fit."""
+        """If per-record digests may not fit, compute one digest per page of records since `previous`."""
         links = 0
         position: bytes | None = b""
         while position is not None:
@@ -167,7 +167,7 @@ class Compaction:
         return count > 0
 
     def _remove_links(self, start: bytes, end: bytes) -> bytes | None:
-        """Remove a page of links and their tombstones. Return the next position, or None at the end."""
+        """Remove a page of links and their tombstones. Return where to continue, or None when done."""
         backend = self._backend
         links, position = backend.page(_LINKS, start, end, self._rows_max)
         kept_tombstones = encode_main(self.revision)
@@ -198,11 +198,11 @@ class Compaction:
             yield True
 
     def _find_survivor(self) -> Iterator[bool]:
-        """Record, for the hash, whether any record up to the compacted revision survives."""
+        """Determine whether any record up to the compacted revision survives. The hash depends on this."""
         for rows in record_pages(self._backend, b"", self._end, self._rows_max):
             for record, data in rows:
                 self._hash.leaves_records = True
-                if data and not is_tombstone(record):  # a restore's revision bump is an empty record
+                if data and not is_tombstone(record):  # a restore bumps the revision with an empty record
                     self._hash.leaves_keys = True
                     return
             yield True
@@ -269,7 +269,7 @@ class Compactor:
         self._backend.put(Bucket.META, SCHEDULED, encode_revision(revision))
 
     def restart(self) -> None:
-        """Merge all unfinished compactions into one at the newest revision. It will have no hash."""
+        """Replace all unfinished compactions with a single one at the newest revision, without a hash."""
         if self.is_pending:
             self._waiting = []
             self._add(self.revision, self.finished_revision, is_resumed=True)
@@ -294,7 +294,7 @@ class Compactor:
             hold.release()
 
     def step(self, limit: int = 1000) -> bool:
-        """Compact about `limit` rows, unless paused or held by a read. Return whether work remains."""
+        """Compact about `limit` rows, unless paused or blocked by a read. Return whether work remains."""
         if self.pauses:
             return self.is_pending
         if self._waiting and not self.is_held and not self._waiting[0].step(limit):
@@ -303,7 +303,7 @@ class Compactor:
         return self.is_pending
 
     def hash_job(self, revision: int, rows_max: int) -> CompactionHashJob | None:
-        """Return a job for the hash of the compaction at exactly this revision, if there is one."""
+        """Return a job that computes the hash of the compaction at this revision, or None if unavailable."""
         wanted = self.hashes.find(revision)
         if wanted is None:
             return None

@@ -109,7 +109,7 @@ class CompactionHashes:
             self.drop_digests(oldest)
 
     def has_digests(self, revision: int) -> bool:
-        """Return whether the digests of the compaction at this revision, and of later ones, are kept."""
+        """Return whether digests are still kept for the compaction at this revision and for later ones."""
         return revision > self._dropped_revision
 
     def add_digests(self, revision: int, digests: list[bytes]) -> None:
@@ -129,7 +129,7 @@ class CompactionHashes:
             self._digests -= _weight(self._runs.popleft()[1])
 
     def digests_for(self, wanted: CompactionHash) -> Iterator[bytes]:
-        """Return the digests that a hash covers in order, followed by any from later revisions."""
+        """Return the digests that a hash covers, in record order, followed by any later digests."""
         # If no record survives, etcd also hashes the older records, except tombstones at `previous`.
         own_start = encode_main(wanted.previous + 1) if wanted.leaves_records else b""
         runs = [
@@ -222,7 +222,7 @@ def page_digest(rows: list[Row]) -> tuple[int, int]:
 def _extend_by_digest(value: int, length: int, crc: int) -> int:
     """Extend the CRC `value` over a block of bytes, given only the block's length and its own CRC.
 
-    This works because a CRC is linear: the start value has the same effect on all blocks of one length.
+    This works because a CRC is linear: the start value has the same effect on all blocks of equal length.
     """
     zeros = bytes(length)
     extended: int = extend(value, zeros) ^ extend(0, zeros) ^ crc
@@ -234,7 +234,7 @@ def _weight(run: bytes) -> int:
 
 
 def _digests_from(run: bytes, start: bytes) -> Iterator[bytes]:
-    """Return the digests of a run from the revision `start` on."""
+    """Return the digests in a run, starting at the revision `start`."""
     offsets = range(0, len(run), _DIGEST_BYTES)
     first = bisect_left(offsets, start, key=lambda offset: run[offset : offset + _DIGEST_BYTES])
     return _split(run, first * _DIGEST_BYTES)

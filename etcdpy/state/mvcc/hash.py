@@ -29,7 +29,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 _INDEX: Final = Bucket.INDEX.value
 
-# Maximum records per step, which takes about a millisecond. A step reads fewer if the values are large.
+# Maximum records per step. A step takes about a millisecond, and reads fewer records if they are large.
 STEP_ROWS: Final = 512
 
 # This META key is not hashed, because it can differ between members with the same data.
@@ -57,7 +57,7 @@ def joined(rows: list[Row]) -> bytes:
 
 
 class KeepSet:
-    """The records needed to read at one revision: each key's newest record, unless it is a tombstone."""
+    """The records that a read at one revision needs: each key's newest record, unless it is a tombstone."""
 
     def __init__(self, rows: Backend, revision: int) -> None:
         self._rows = rows
@@ -67,7 +67,7 @@ class KeepSet:
         """Valid once `search` has finished. If the set is empty, etcd hashes every record."""
 
     def flags(self, records: list[Row]) -> list[bool]:
-        """Return whether each record is in the keep set. None may be newer than the set's revision."""
+        """Return whether each record is in the keep set. No record may be newer than the set's revision."""
         newest = self._rows.get_many(_INDEX, [key_of(data) for _, data in records])
         return [
             # Fast path for a key's newest record. Tombstones never match, as their keys are longer.
@@ -126,11 +126,11 @@ class RecordHash:
 
 
 class HashJob(Protocol[T_co]):
-    """The computation of a hash in steps of about a millisecond."""
+    """A job that computes a hash in steps of about a millisecond each."""
 
     @property
     def result(self) -> T_co:
-        """The hash, after the last step."""
+        """The hash. Valid only after the last step."""
 
     def step(self) -> bool:
         """Do the next step; return whether there is more to do."""
@@ -183,7 +183,7 @@ class HashKVJob:
 
 
 class HashAllJob:
-    """Computes the hash for the Maintenance.Hash RPC: all of etcd's buckets, from one database view."""
+    """Hashes all of etcd's buckets from a single database view, for the Maintenance.Hash RPC."""
 
     def __init__(self, view: Reader) -> None:
         self._view = view

@@ -12,15 +12,15 @@ from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
 
 _INDEX: Final = Bucket.INDEX.value
 
-# The range_end with which etcd's API requests all keys from `key` on.
+# In etcd's API, this range_end requests all keys greater than or equal to `key`.
 OPEN_END: Final = b"\x00"
-# Number of small pages with which a scan of unknown length starts, because a page is read in full even if the
-# range ends inside it.
+# A scan of unknown length starts with this many small pages, because a page is read in full even if the range
+# ends inside it.
 SMALL_PAGES: Final = 4
 
 
 def range_bound(key: bytes, range_end: bytes) -> bytes | None:
-    """Convert a request's range_end to a backend end key, or None if open. An inverted range is empty."""
+    """Convert range_end to a backend end key (None if unbounded). An inverted range becomes empty."""
     if not range_end:
         return key + AFTER
     return None if range_end == OPEN_END else max(key, range_end)
@@ -66,7 +66,7 @@ class IndexScan:
         self._with_keys = with_keys
         self._page_rows = first_rows or PIECE_ROWS_MIN
         self._small_pages = 0 if first_rows else SMALL_PAGES
-        # The unprocessed rest of the current page, whose links still have to be followed.
+        # The remaining rows of the current page. Their links have not been followed yet.
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
         self.position: bytes | None = None if start == end else start

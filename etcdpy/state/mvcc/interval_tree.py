@@ -57,7 +57,7 @@ class IntervalTree(Generic[V]):
         return len(self._nodes)
 
     def get(self, start: bytes, range_end: bytes) -> V | None:
-        """Return the value of exactly this interval."""
+        """Return the value stored for exactly this interval, or None."""
         node = self._nodes.get((start, range_end))
         return None if node is None else node.value
 
@@ -96,7 +96,7 @@ def _collect(node: _Node[V], key: bytes, probe: bytes, found: list[V]) -> None:
 
 
 def _split(node: _Node[V] | None, start: bytes, end: bytes) -> tuple[_Node[V] | None, _Node[V] | None]:
-    """Split a tree into the intervals before and those after (start, end)."""
+    """Split a tree in two: the intervals that sort before (start, end), and the rest."""
     if node is None:
         return None, None
     if node.start < start or (node.start == start and node.end < end):
@@ -109,7 +109,7 @@ def _split(node: _Node[V] | None, start: bytes, end: bytes) -> tuple[_Node[V] | 
 
 
 def _merge(below: _Node[V] | None, above: _Node[V] | None) -> _Node[V] | None:
-    """Join two trees. All intervals of the first are before those of the second."""
+    """Join two trees. All intervals in `below` must sort before those in `above`."""
     if below is None:
         return above
     if above is None:

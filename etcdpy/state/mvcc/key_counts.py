@@ -25,7 +25,7 @@ from etcdpy.storage.backend import Backend, Bucket
 _INDEX: Final = Bucket.INDEX.value
 _COUNTS: Final = Bucket.COUNTS.value
 
-# Maximum keys per segment. Reading one takes 0.25 ms, and ten million keys need ten thousand segments.
+# Maximum keys per segment. Reading a segment takes 0.25 ms. Ten million keys need ten thousand segments.
 SEGMENT_KEYS_MAX: Final = 2048
 # Each key created in an oversized segment advances the midpoint search by 1/SEARCH_STEPS of the segment size.
 SEARCH_STEPS: Final = 64
@@ -38,7 +38,7 @@ _COUNT_BYTES: Final = 8
 
 
 def count_row(start: bytes, keys: int) -> tuple[bytes, bytes]:
-    """Return the row of a segment in COUNTS."""
+    """Return the COUNTS row for a segment."""
     return _PREFIX + start, keys.to_bytes(_COUNT_BYTES, "big")
 
 
@@ -51,7 +51,7 @@ class _Search:
 
 
 class KeyCounts:
-    """The number of live keys by segment of the key space."""
+    """The number of live keys in each segment of the key space."""
 
     def __init__(self, backend: Backend, segment_keys_max: int = SEGMENT_KEYS_MAX) -> None:
         self._backend = backend
@@ -136,7 +136,7 @@ class KeyCounts:
         return sum(self._sums[:group]) + sum(self._counts[group * self._group_segments : segment])
 
     def _move_to(self, group: int, keys: int) -> None:
-        """Shift a count of `keys` from the previous group to `group`, after segments were renumbered."""
+        """Move `keys` from the previous group's sum to the sum of `group`, after segments are renumbered."""
         if group == len(self._sums):
             self._sums.append(0)
         self._sums[group - 1] -= keys
@@ -155,7 +155,7 @@ class KeyCounts:
             search.keys += change
 
     def _continue_split(self, segment: int) -> None:
-        """Scan the next rows of an oversized segment, and split it if they include its midpoint."""
+        """Scan the next rows of an oversized segment. Split the segment if the scan reaches its midpoint."""
         start = self._starts[segment]
         search = self._searches.pop(start, None) or _Search(start)
         rows_max = max(self._segment_keys_max // SEARCH_STEPS, 2)

@@ -162,7 +162,7 @@ def depth_of(rows: Rows, entry: bytes) -> int:
 
 
 def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
-    """Return the skip-list jump target for a link at `depth`, or b"" if there is none or it is compacted."""
+    """Return the skip-list jump target for a link at `depth`, or b"" if it is missing or compacted."""
     target = depth & (depth - 1)
     if not target:
         return b""
@@ -182,7 +182,7 @@ def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
 
 
 def replaced_entry(rows: Rows, entry: bytes) -> bytes | None:
-    """Return the entry that a key had before this one, or None if there was none or its link is compacted."""
+    """Return the entry that `entry` replaced, or None if there was none or the link has been compacted."""
     row = rows.get(_LINKS, entry[:REVISION_BYTES])
     return row[:-REVISION_BYTES] if row is not None and len(row) in _WITH_JUMP else row
 
@@ -201,7 +201,7 @@ def live_entry_before(backend: Backend, key: bytes, bound: bytes) -> bytes | Non
 
 
 def entry_before(rows: Rows, newest: bytes, bound: bytes) -> bytes | None:
-    """Return the newest entry of a key whose encoded revision is below `bound`."""
+    """Return a key's newest entry with an encoded revision below `bound`, or None if there is none."""
     return newest if newest < bound else follow_links(rows, newest, bound)[0]
 
 
@@ -237,7 +237,7 @@ def move_attachment(backend: Backend, key: bytes, lease_before: int, lease: int)
 
 
 def attachment_bounds(lease: int) -> tuple[bytes, bytes | None]:
-    """Return the key range of a lease's rows in ATTACHMENTS. Each row key is the range start plus a key."""
+    """Return the key range of a lease's rows in ATTACHMENTS. The start is the prefix of all these rows."""
     start = _LEASE.pack(lease)
     following = int.from_bytes(start, "big") + 1
     return start, None if following >> 64 else following.to_bytes(len(start), "big")

@@ -13,7 +13,7 @@ from typing import Final
 CACHE_BYTES_MAX: Final = 32 << 20
 # Maximum number of cached responses. Kept small because every write checks its keys against each one.
 CACHED_MAX: Final = 8
-# Maximum number of requests remembered as seen once, since clients can send unlimited distinct requests.
+# Maximum number of requests remembered as seen once. Clients can send any number of distinct requests.
 SEEN_MAX: Final = 256
 KEY_BYTES_MAX: Final = 1024
 
@@ -24,7 +24,7 @@ CacheKey = tuple[bytes, bytes, int, bool]
 
 
 class RangeCache:
-    """The cached responses of one store, the least recently used first."""
+    """The cached Range responses of one store, ordered from least to most recently used."""
 
     __slots__ = ("_bytes", "_cached", "_seen", "is_used")
 
@@ -33,7 +33,7 @@ class RangeCache:
         self._seen: set[CacheKey] = set()
         self._bytes = 0
         self.is_used = False
-        """Whether anything is cached, so that writes have to call `invalidate`."""
+        """Whether anything is cached. If so, writes have to call `invalidate`."""
 
     def get(self, key: CacheKey) -> object | None:
         """Return the cached response to a request, or None if there is none."""

@@ -1,9 +1,9 @@
 """Count the keys in a range at a fixed revision, in steps, without reading most of them.
 
-`KeyCounts` supplies the current counts of the segments that lie entirely inside the range. The records after
-the revision are used to correct that sum: keys created since are subtracted, and keys deleted since are
-added. The two ends of the range are scanned. If there are many later records, the whole range is scanned
-instead.
+`KeyCounts` supplies the current counts of the segments that lie entirely inside the range. The records
+written after the revision are used to correct that sum: keys created since then are subtracted, and keys
+deleted since then are added. The two ends of the range are scanned. If there are many later records, the
+whole range is scanned instead.
 """
 
 from typing import Final
@@ -64,7 +64,7 @@ class RangeCount:
         return self._record_position is None and not self._scans
 
     def step(self, rows_max: int, now: bytes) -> int:
-        """Visit up to about `rows_max` rows and return how many. See `IndexScan.read` for `now`."""
+        """Visit up to about `rows_max` rows and return the count. `now` is as in `IndexScan.read`."""
         if self._record_position is not None:
             return self._check_records(self._record_position, rows_max)
         scan = self._scans[-1]

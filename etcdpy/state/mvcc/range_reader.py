@@ -151,7 +151,7 @@ class RangeReader:
         return metas
 
     def read_all(self) -> list[bytes]:
-        """Do all steps at once, close the reader and return the key-values. Only for small ranges."""
+        """Run all steps at once, close the reader and return the key-values. Use only for small ranges."""
         kvs: list[bytes] = []
         try:
             while not self.at_end:
@@ -190,7 +190,7 @@ class RangeReader:
                 self._keys, self._entries, self._selected = [self._start], [entry], 1
 
     def _select(self, keys_max: int) -> list[bytes]:
-        """Run one step of index work. Return the entries of the next chunk, or [] if it is incomplete."""
+        """Run one step of index work. Return the next chunk's entries, or [] if it is not ready yet."""
         if self._hold.is_broken:
             raise Compacted(f"a read at revision {self._hold.revision} has taken too long")
         self.rows = 0
@@ -256,7 +256,7 @@ class RangeReader:
                 self._begin_count(position)
 
     def _begin_count(self, position: bytes) -> None:
-        """Start counting the keys from `position` on, unless the previous page cached the count."""
+        """Start counting the keys from `position` on, unless the count was cached with the previous page."""
         store = self._store
         known = store.page_counts.get(self._start, self._end, self._before)
         if known is not None:

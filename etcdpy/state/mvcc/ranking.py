@@ -47,7 +47,7 @@ def is_key_order(request: RangeRequest) -> bool:
 
 
 def has_filters(request: RangeRequest) -> bool:
-    """Whether the request has bounds for create or mod revisions."""
+    """Return whether the request filters by create revision or mod revision."""
     return bool(
         request.min_mod_revision
         or request.max_mod_revision
@@ -101,7 +101,7 @@ class Ranking:
         return self._kept * (_ITEM_BYTES + self._matched_bytes // max(1, self.matches))
 
     def add(self, keys: list[bytes], entries: list[bytes]) -> None:
-        """Add the next page. `keys` is empty if the result does not need them."""
+        """Add the next page. `keys` may be empty if the result does not need the keys."""
         if self._has_filters:
             places = [place for place, entry in enumerate(entries) if self._passes(entry)]
             keys = [keys[place] for place in places] if keys else keys
@@ -126,7 +126,7 @@ class Ranking:
         return rows
 
     def take(self, start: int, number: int) -> tuple[list[bytes], list[bytes]]:
-        """Return the keys and entries of a slice of the result. Keys are b"" if none were added."""
+        """Return the keys and entries of a slice of the result. Each key is b"" if `add` got no keys."""
         keys: list[bytes] = []
         entries: list[bytes] = []
         for item in self._runs[0][start : start + number]:
@@ -182,7 +182,7 @@ class Ranking:
             self._merging = iter(merge(*self._runs))
 
     def _sort_fields(self) -> list[bytes]:
-        """Return the sort fields of the pending entries, or of only the first few if values are large."""
+        """Return the sort fields of the pending entries. With large values, only the first few are read."""
         entries = self._entries
         if self._target == _KEY:
             return [_NUMBER.pack(self.matches + place) for place in range(len(entries))]

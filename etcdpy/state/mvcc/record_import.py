@@ -39,8 +39,8 @@ from etcdpy.storage.backend.row_sorter import RUN_ROWS, RUNS_MAX, RowSorter
 BATCH_ROWS: Final = 1024
 BATCH_BYTES: Final = 1 << 20
 
-# Sort row for an index entry: key, two zero bytes, entry, entry length. Zero bytes in the key are escaped, so
-# that a key sorts before all keys that it is a prefix of.
+# An index entry is sorted as this row: key, two zero bytes, entry, entry length. Zero bytes in the key are
+# escaped, so that a key sorts before any longer key that starts with it.
 _SEPARATOR: Final = b"\x00\x00"
 _USUAL_SUFFIX: Final = Struct(f">2x{REVISION_BYTES}sQQB")
 _ZERO: Final = b"\x00"
@@ -158,7 +158,7 @@ def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:
 
 
 def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
-    """Fast path of `_add_record` for a put without a lease in etcd's encoding. Return False otherwise."""
+    """Fast path of `_add_record` for an etcd-encoded put without a lease. Return False for other records."""
     if len(revision) != REVISION_BYTES:
         return False
     key_bytes, key_start = read_varint_field(data, 0, _KEY)
@@ -202,8 +202,8 @@ class _IndexBuilder:
         # The current key and its newest entry so far.
         self._key = b""
         self._entry = b""
-        # (depth, revision) of the current key's possible jump targets and of its newest entry. Empty until
-        # the key has a second entry.
+        # (depth, revision) pairs for the current key's possible jump targets and for its newest entry. Empty
+        # until the key has a second entry.
         self._targets: list[tuple[int, bytes]] = []
 
     def add(self, rows: list[bytes]) -> None:

@@ -89,7 +89,7 @@ def decode_revision(data: bytes) -> Revision:
 
 
 def encode_main(main: int) -> bytes:
-    """Encode the prefix shared by all revisions of one transaction. It sorts before all of them."""
+    """Encode a main revision. The result is a prefix of all its sub-revisions, and sorts before them."""
     return _MAIN.pack(main)
 
 

@@ -179,7 +179,7 @@ class Store:
             yield row[len(start) :]
 
     def attached_page(self, lease_id: int, key: bytes, keys_max: int) -> tuple[list[bytes], bytes | None]:
-        """Return a page of a lease's keys, starting at `key`, and the next page's start or None."""
+        """Return a page of a lease's keys starting at `key`, and the next page's first key (None if last)."""
         prefix, end = attachment_bounds(lease_id)
         rows, position = self.backend.page(_ATTACHMENTS, prefix + key, end, min(keys_max, self.rows_max))
         keys = [row[0][len(prefix) :] for row in rows]
@@ -240,7 +240,7 @@ class Store:
         return self.get_at(event.key, event.mod_revision - 1)
 
     def held_previous(self, event: Event) -> bytes | None:
-        """Like `previous`, but valid after a compaction if the caller has a hold on the prior revision."""
+        """Like `previous`, but also works after a compaction if the preceding revision has a `ReadHold`."""
         entry = None if event.create else self.backend.get(_INDEX, event.key)
         if entry is not None:
             entry = entry_before(self.backend, entry, encode_main(event.mod_revision))
@@ -284,7 +284,7 @@ class Store:
     # Compaction and hashes.
 
     def compact(self, revision: int) -> None:
-        """Compact history before `revision`. Reads see it at once; `compactor.step` removes the records."""
+        """Make revisions before `revision` unreadable. `compactor.step` removes their records later."""
         if revision <= self.compact_revision:
             raise Compacted(f"revision {revision} is already compacted: {self.compact_revision}")
         if revision > self.revision:
@@ -294,11 +294,11 @@ class Store:
         self._values.evict()  # otherwise replaced values would fill the cache of a small store
 
     def hash_kv(self, revision: int = 0) -> HashKV:
-        """Compute HashKV synchronously. At a recent compaction's revision, return that compaction's hash."""
+        """Compute HashKV synchronously. If a recent compaction was at `revision`, return its hash."""
         return run_job(self.compactor.hash_job(revision, self.rows_max) or self.hash_kv_job(revision))
 
     def hash_kv_job(self, revision: int) -> HashKVJob:
-        """Return a job that computes HashKV at a revision (0: the current one). Close it after use.
+        """Return a job that computes HashKV at `revision` (0 means current). Close the job after use.
 
         Raises:
             Compacted, FutureRevision: the revision cannot be read.
@@ -319,7 +319,7 @@ class Store:
     # Writes.
 
     def begin(self) -> WriteTxn:
-        """Open the transaction for one Raft entry. If it writes nothing, calling `end` is optional."""
+        """Open the transaction for one Raft entry. Calling `end` is optional if nothing is written."""
         before = self.open_txn
         assert before is None or not before.has_written, f"open transaction after {self.revision}"
         self.open_txn = WriteTxn(self)
@@ -344,6 +344,6 @@ class Store:
         self.counts.switch_view()
 
     def end_staging(self) -> None:
-        """Publish the staged writes by making the staged view, which must be active, the only view."""
+        """Publish the staged writes and drop the public view. The staged view must be active."""
         assert self.open_txn is not None, "the public view is the current one"
         self.backend.end_staging()

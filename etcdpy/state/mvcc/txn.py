@@ -87,7 +87,7 @@ class WriteTxn:
         return self._changes > len(self._events)
 
     def drop_events(self, events_max: int) -> None:
-        """Discard the buffered events if there are more than `events_max`. The store still has them."""
+        """Discard the buffered events if there are more than `events_max`. They remain in the store."""
         if self._changes > events_max:
             self._spans = self.key_spans()
             self._events = []
@@ -104,7 +104,7 @@ class WriteTxn:
         return spans
 
     def finish_checks(self) -> None:
-        """Count the reads of the compares and validations as a separate transaction, as etcd does."""
+        """In the metrics, count the reads by compares and checks as a separate transaction, as etcd does."""
         self._metrics.count_txn(self._operations)
         self._operations = 0
 
@@ -174,7 +174,7 @@ class WriteTxn:
         return True
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> int:
-        """Delete the live keys of the range in key order and return their number."""
+        """Delete the live keys in the range, in key order, and return how many were deleted."""
         before = self._changes
         for _ in self.deleting(key, range_end, False):
             pass

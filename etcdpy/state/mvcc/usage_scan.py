@@ -41,7 +41,7 @@ class UsageScan:
         self._writes = 0
 
     def step(self, store: Store) -> bool:
-        """Read about `STEP_RECORDS` records or `STEP_BYTES`. Return whether there are more."""
+        """Read about `STEP_RECORDS` records or `STEP_BYTES` bytes. Return whether work remains."""
         self._records_left = records_max = min(STEP_RECORDS, store.rows_max)
         self._bytes_left = STEP_BYTES
         # Below this revision, compaction keeps at most one record per key.
@@ -78,7 +78,7 @@ class UsageScan:
             self._writes = decode_live_entry(entry)[1]
 
     def _finish_key(self, store: Store, compacted: bytes) -> bool:
-        """Read the current key's older records and add it to the sums. Return False if unfinished."""
+        """Read the current key's older records and add the key to the sums. Return False if unfinished."""
         while self._older is not None:
             if self._is_step_over():
                 return False
@@ -88,7 +88,7 @@ class UsageScan:
         return True
 
     def _read(self, store: Store, entry: bytes, compacted: bytes) -> int:
-        """Count an entry's record and locate the next older one. Return its size, or 0 if compacted."""
+        """Count an entry's record and find the next older entry. Return the bytes read (0 if compacted)."""
         record = store.backend.get(_KEY, entry if len(entry) == TOMBSTONE_BYTES else entry[:REVISION_BYTES])
         self._older = None if entry < compacted else replaced_entry(store.backend, entry)
         self._records_left -= 1

@@ -1,4 +1,4 @@
-"""Read the stored key-values that index entries point to. They are returned without decoding."""
+"""Read the stored key-values that index entries point to, and return them still serialized."""
 
 from itertools import islice
 from typing import Final
@@ -9,7 +9,7 @@ from etcdpy.storage.backend import Backend, Bucket
 
 _KEY: Final = Bucket.KEY.value
 
-# Size of the cache of recently read values. A hit takes 0.05 microseconds, a database lookup 0.5.
+# Size of the cache of recently read values. A cache hit takes 0.05 µs, and a database lookup takes 0.5 µs.
 CACHE_BYTES: Final = 64 << 20
 # Memory overhead per cached value: two objects and a dict slot.
 CACHE_ENTRY_BYTES: Final = 200

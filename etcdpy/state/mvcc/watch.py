@@ -1,10 +1,9 @@
 """The watch hub, which delivers events to watchers and tracks the revision that each has reached.
 
-`watcher.TRANSITIONS` has a watcher's states and transitions, and `WatchHub._move` makes each change.
-
-`catch_up` reads for many unsynced watchers at once. A victim stores only the revision at which it stopped,
-so a slow client costs no memory here. If its sink refused because of the server's memory budget and not
-because of a slow client, compactions wait for the victim (`hold_back`).
+`watcher.TRANSITIONS` defines a watcher's states and transitions, and `WatchHub._move` performs them.
+`catch_up` reads events for many unsynced watchers at once. A *victim* is a watcher whose sink has refused a
+response. It stores only the revision at which it stopped, so a slow client costs no memory here. If the cause
+was the server's memory budget rather than a slow client, compactions wait for the victim (`hold_back`).
 
 Every call does a bounded amount of work. Responses that do not fit in one step wait in an *outbox*. A
 revision with too many events is *deferred* (`put_off`): its watchers become unsynced, and compactions wait
@@ -41,7 +40,7 @@ __all__ = ["WatchHub", "Watcher", "EmptyWatchRange", "NO_PUT", "NO_DELETE"]
 STEP_ROWS_MAX: Final = 1024
 # Maximum number of watchers served by one catch-up pass over several revisions.
 CATCH_UP_WATCHERS_MAX: Final = 512
-# Maximum concurrent catch-up passes over large revisions. Each holds its revision's events in memory.
+# Maximum number of concurrent catch-up passes over large revisions. Each pass keeps its events in memory.
 LARGE_PASSES_MAX: Final = 4
 # Defer delivery once the backlog of unsent (event, watcher group) matches exceeds this many steps of work.
 UNSENT_STEPS_MAX: Final = 32
@@ -107,7 +106,7 @@ class WatchHub:
         self._turn = 0
         self._held_back: set[WatchSink] = set()
         self._watcher_timers: ProgressTimers[Watcher] = ProgressTimers(progress_interval_s)
-        # One for each open stream, with or without watchers.
+        # One timer for each open stream, whether or not the stream has watchers.
         self._stream_timers: ProgressTimers[WatchSink] = ProgressTimers(progress_interval_s)
         self.delivered_events = 0
         self.delivered_responses = 0
@@ -147,7 +146,7 @@ class WatchHub:
         self._stream_timers.add(sink)
 
     def close_stream(self, sink: WatchSink) -> None:
-        """Count a stream as closed. Its watchers have to be cancelled one by one."""
+        """Count a stream as closed. The caller has to cancel each of the stream's watchers."""
         self._stream_timers.discard(sink)
         self._held_back.discard(sink)
 
@@ -204,7 +203,7 @@ class WatchHub:
         self._move(watcher, Cause.CANCELLED, watcher.next_revision)
 
     def _move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
-        """Take a watcher to the state that `TRANSITIONS` gives for `cause`, and set its next revision."""
+        """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision."""
         state = TRANSITIONS[watcher.state].get(cause)
         assert state is not None, f"{watcher} has no transition for {cause.name}"
         watchers = self._watchers
@@ -222,10 +221,10 @@ class WatchHub:
             self._watcher_timers.discard(watcher)
 
     def _hold_history(self, victim: Watcher) -> None:
-        """Make compactions wait for a victim, unless its history is already compacted."""
+        """Make compactions wait for a blocked watcher, unless the history it needs is already compacted."""
         revision = victim.next_revision - 1
         if victim.hold is None and revision >= self._store.compact_revision:
-            hold = next(reversed(self._watchers.holds), None)  # victims of the same event share a hold
+            hold = next(reversed(self._watchers.holds), None)  # watchers blocked at one event share a hold
             if hold is None or hold.is_broken or hold.revision != revision:
                 hold = self._store.hold(revision)
             self._watchers.share_hold(victim, hold)
@@ -233,7 +232,7 @@ class WatchHub:
     # New events.
 
     def publish(self, revision: int, events: Sequence[Event]) -> None:
-        """Deliver the events of one revision at once."""
+        """Deliver the events of one revision immediately."""
         self.collect(revision, events)
         self.flush()
         while self._is_sending:
@@ -385,7 +384,7 @@ class WatchHub:
     # Older events.
 
     def catch_up(self, limit_watchers: int = CATCH_UP_WATCHERS_MAX) -> bool:
-        """Run one step of draining the outbox and of catching up. Return whether work remains."""
+        """Run one step: send from the outbox, then serve lagging watchers. Return whether work remains."""
         if self._outbox:
             self._send_some()
         if not self._outbox:
@@ -413,7 +412,7 @@ class WatchHub:
             history.close()
 
     def _start_pass(self, revisions: list[int], watchers_max: int) -> HistoryPass | None:
-        """Start a catch-up pass at one of `revisions`, which unsynced watchers need next."""
+        """Start a catch-up pass at one of `revisions`, the revisions that unsynced watchers need next."""
         oldest = self._store.compact_revision
         if min(revisions) < oldest:
             revisions = self._cancel_compacted(revisions, watchers_max)
@@ -440,8 +439,9 @@ class WatchHub:
     def _choose_revision(self, revisions: list[int]) -> int:
         """Return the revision at which the next catch-up pass starts.
 
-        Three strategies rotate: the oldest revision, so that its watchers catch up with others and share
-        their passes; the newest, which finishes soonest; and the revision of the longest-waiting watcher.
+        The choice rotates among three revisions. Starting at the oldest lets its watchers catch up with
+        others and share their passes. A pass from the newest finishes soonest. The third choice is the
+        revision of the watcher that has waited longest.
         """
         if self._turn % 3 == 1:
             return min(revisions)
@@ -479,7 +479,7 @@ class WatchHub:
         return watcher.next_revision >= self._store.compact_revision or not (hold is None or hold.is_broken)
 
     def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> None:
-        """Deliver the events that an unsynced watcher lacks up to the revision `last`."""
+        """Deliver the events that an unsynced watcher has missed, up to the revision `last`."""
         accepted = events is None or watcher.sink.deliver(watcher, self._revision, events)
         if accepted and events is not None:
             watcher.is_quiet = False
@@ -500,7 +500,7 @@ class WatchHub:
         self._held_back.add(sink)
 
     def resume(self, sink: WatchSink) -> None:
-        """Let a sink's blocked (victim) watchers catch up, because it accepts responses again."""
+        """Let a sink's blocked (victim) watchers catch up, now that the sink accepts responses again."""
         self._held_back.discard(sink)
         for watcher in list(self._watchers.victims.get(sink, ())):
             self._move(watcher, Cause.RESUMED, watcher.next_revision)
@@ -578,5 +578,5 @@ def _send_progress(watcher: Watcher, revision: int | None) -> None:
 
 
 def _lacks_only_later(watcher: Watcher, revision: int) -> bool:
-    """Whether an unsynced watcher fell behind after `revision`, and so gets `revision` from the outbox."""
+    """Whether a watcher became unsynced only after `revision`, which the outbox must still deliver."""
     return watcher.state is WatcherState.UNSYNCED and watcher.next_revision > revision

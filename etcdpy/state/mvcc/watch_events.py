@@ -79,7 +79,7 @@ class EventEncoder:
         self._with_previous: dict[int, bytes] = {}
 
     def encode(self, position: int, event: Event, prev_kv: bool) -> bytes:
-        """Return the encoded event. `position` is its position in this delivery."""
+        """Return the encoded event. `position` is the event's index in this delivery."""
         encoded = self._with_previous if prev_kv else self._without_previous
         field = encoded.get(position)
         if field is None:
@@ -88,7 +88,7 @@ class EventEncoder:
 
 
 def join_fields(fields: list[bytes]) -> list[bytes]:
-    """Join encoded events into parts of at most `PART_BYTES_MAX`. A larger event is a part of its own."""
+    """Join encoded events into parts of at most `PART_BYTES_MAX`. A larger event gets a part to itself."""
     parts: list[bytes] = []
     start = size = 0
     for position, field in enumerate(fields):
@@ -104,7 +104,7 @@ def encode_event(event: Event, previous: bytes | None) -> bytes:
     """Encode one event as a field of a `WatchResponse`."""
     if event.type == DELETE:
         head = _TYPE_DELETE
-        # A stored tombstone has no mod_revision, which watchers need, so encode it again.
+        # Re-encode the tombstone, because the stored form lacks the mod_revision that watchers need.
         kv = encode_deleted(event.key, event.mod_revision)
     else:
         head = b""

@@ -1,8 +1,8 @@
 """Read past events from the store for unsynced watchers, in steps.
 
-A *pass* starts at one revision, and serves the watchers that need that revision or a slightly later one next.
-It usually reads, encodes and delivers several revisions in one step. A revision with more rows than fit in
-one step gets its own pass, which serves all watchers waiting for it and delivers after reading the last row.
+A *pass* starts at one revision, and serves the watchers whose next revision is the same or slightly later. It
+usually reads, encodes and delivers several revisions in one step. A revision that is too large for one step
+gets its own pass, which reads all of the revision's rows and then delivers them to every waiting watcher.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 # Maximum bytes of key-values read per step.
 CATCH_UP_BYTES_MAX: Final = 8 * 1024 * 1024
-# Number of (event, watcher group) matches that cost as much as reading one row. Each KiB adds one match.
+# This many (event, watcher group) matches cost as much as reading one row. Each KiB counts as one more match.
 MATCHES_PER_ROW: Final = 16
-# Cost, in rows read, of adding a watcher to a pass or of delivering to it and requeueing it.
+# The cost of adding a watcher to a pass, or of delivering events to it and requeueing it, counted in rows.
 WATCHER_ROWS: Final = 4
 
 
@@ -78,7 +78,7 @@ class HistoryPass:
     def start(
         self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
     ) -> None:
-        """Start serving `watchers`. `deliver` gets each watcher, its missing events or None, and `last`."""
+        """Start serving `watchers`. For each, call `deliver(watcher, missed events or None, last)`."""
         self.revisions = list({watcher.next_revision for watcher in watchers})
         self._steps = self._run(watchers, deliver)
 
@@ -108,7 +108,7 @@ class HistoryPass:
         yield from self._deliver(deliver)
 
     def _read_rows(self) -> bool:
-        """Read one step's rows, plus one to detect a revision boundary. Return whether more remain."""
+        """Read one step's rows, plus an extra row to detect a revision's end. Return whether more remain."""
         rows: list[Event] = []
         self._rows = rows
         size = 0
@@ -120,7 +120,7 @@ class HistoryPass:
         return len(rows) > self._rows_max
 
     def _match_rows(self) -> Iterator[bool]:
-        """Encode the rows for the groups that watch them.
+        """Encode the events for the groups that watch their keys.
 
         If the step's budget runs out, the pass ends after the revision that is being encoded.
         """

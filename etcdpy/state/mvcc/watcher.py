@@ -1,4 +1,4 @@
-"""`Watcher` with its states and transitions, and the hub's two interfaces: the event sink and the store."""
+"""`Watcher`, its states and transitions, and the hub's interfaces to event sinks and to the store."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class WatcherState(IntEnum):
     """How a watcher receives its events."""
 
     NEW = auto()  # not yet added to the hub
-    WAITING = auto()  # its start revision is still ahead
+    WAITING = auto()  # its start revision is in the future
     SYNCED = auto()  # receives each revision as it is published
     UNSYNCED = auto()  # `WatchHub.catch_up` reads its missed events from the store
     VICTIM = auto()  # receives nothing, because its sink has refused a response
@@ -27,15 +27,15 @@ class WatcherState(IntEnum):
 
 
 class Cause(IntEnum):
-    """What changes the state of a watcher."""
+    """The reason for a change in a watcher's state."""
 
     START_IN_PAST = auto()  # its start revision is already published
-    START_NOW = auto()  # its start revision is 0, or the next one to be delivered
+    START_NOW = auto()  # its start revision is 0 or the next revision to be delivered
     START_IN_FUTURE = auto()
-    DEFERRED = auto()  # a revision that it may need has more events or watchers than one step can serve
-    SNAPSHOT = auto()  # a snapshot has replaced the store, and has revisions that it may need
+    DEFERRED = auto()  # a revision that it may need has too many events or watchers for one step
+    SNAPSHOT = auto()  # the store was replaced by a snapshot with revisions that the watcher may need
     READ_SOME = auto()  # it has received some of its missed revisions
-    CAUGHT_UP = auto()  # it has received all of them
+    CAUGHT_UP = auto()  # it has received all of its missed revisions
     COMPACTED = auto()  # its next revision is compacted
     REFUSED = auto()  # its sink has refused a response
     RESUMED = auto()  # its sink accepts responses again
@@ -102,7 +102,7 @@ class WatchableStore(Protocol):
         """Return a hold that stops compactions from removing data needed at `revision` or later."""
 
     def held_previous(self, event: Event, /) -> bytes | None:
-        """Like `previous`, but valid after a compaction if the caller has a hold on the prior revision."""
+        """Like `previous`, but also works after a compaction if the preceding revision has a `ReadHold`."""
 
     def previous(self, event: Event, /) -> bytes | None:
         """Return the key-value that the event replaced, or None if there was none or it is compacted."""
@@ -118,7 +118,7 @@ class WatchSink(Protocol):
     """
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
-        """Accept one response, or return False and call `WatchHub.resume` once more can be accepted.
+        """Accept a response and return True. If full, return False and call `WatchHub.resume` when ready.
 
         `revision` is the store's revision for the header. The events of one revision are never split.
         """

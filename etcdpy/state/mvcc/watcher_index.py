@@ -1,11 +1,11 @@
 """Find the watchers of a key, in groups, so that events are encoded once per group.
 
 A `WatcherGroup` holds the watchers that receive identical bytes: same key or range, same `prev_kv` and same
-filters. A thousand clients that watch one prefix form one group. Groups on single keys are in a dict, and
-groups on ranges are in an interval tree with one entry per distinct range.
+filters. A thousand clients that watch one prefix form one group. Groups that watch a single key are kept in a
+dict. Groups that watch a range are kept in an interval tree with one entry per distinct range.
 
-Changing the tree is much slower than any other operation on a watcher. An empty group therefore stays until
-`sweep`, which makes it cheap to remove thousands of watchers at once.
+Changing the tree is much slower than any other operation on a watcher. Empty groups are therefore not removed
+until `sweep` is called, which makes it cheap to remove thousands of watchers at once.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class WatcherGroup:
 
 
 class WatcherIndex:
-    """Groups of watchers by the keys they watch. `size` is the number of watchers."""
+    """Watcher groups, indexed by the keys that they watch. `size` is the number of watchers."""
 
     def __init__(self) -> None:
         self._by_key: dict[bytes, list[WatcherGroup]] = {}

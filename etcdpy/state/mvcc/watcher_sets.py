@@ -15,12 +15,12 @@ K = TypeVar("K")
 
 
 class WatcherSets:
-    """All open watchers. Each is in the collection of its state, and only `move` changes that state.
+    """All open watchers, with one collection per state. Only `move` changes a watcher's state.
 
     Attributes:
         waiting, unsynced: keyed by the watchers' next revision.
-        arrivals: the unsynced watchers again, in the order they fell behind.
-        holds: the number of watchers that share each hold. A synced or closed watcher has none.
+        arrivals: the same watchers as in `unsynced`, in the order in which they fell behind.
+        holds: the number of watchers that share each hold. Synced and closed watchers have no hold.
     """
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class WatcherSets:
         self.holds: dict[ReadHold, int] = {}
 
     def move(self, watcher: Watcher, state: WatcherState, next_revision: int) -> None:
-        """Move a watcher from the collection of its current state to that of `state`."""
+        """Set a watcher's state, and move the watcher to the collection for that state."""
         if watcher.state is WatcherState.SYNCED:
             self.synced.remove(watcher)
         elif watcher.state is WatcherState.WAITING:
@@ -86,7 +86,7 @@ class ProgressTimers(Generic[K]):
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
         self._new: dict[K, None] = {}
-        self._due_at: dict[K, float] = {}  # all share one interval, so insertion order is deadline order
+        self._due_at: dict[K, float] = {}  # in deadline order, as all timers have the same interval
 
     def __len__(self) -> int:
         return len(self._new) + len(self._due_at)

@@ -19,9 +19,9 @@ QUOTA_BYTES_DEFAULT: Final = 2 * GIB
 RECORD_OVERHEAD_BYTES: Final = 33
 # A database that uses this fraction of its quota is considered nearly full.
 FULL_SHARE: Final = 0.8
-# If the database is nearly full, a step is advised if it frees this fraction of the database.
+# If the database is nearly full, a step is recommended if it frees at least this fraction of the database.
 URGENT_SHARE: Final = 0.05
-# If space is not short, a step is advised only if it frees both this fraction and this many bytes.
+# If there is enough space, a step is recommended only if it frees both this fraction and this many bytes.
 WORTHWHILE_SHARE: Final = 0.3
 WORTHWHILE_BYTES: Final = 1 << 20
 # The default command timeout of five seconds is too short for a large database.
@@ -100,7 +100,7 @@ def _live_bytes(report: UsageReport) -> int:
 
 
 def _history_bytes(report: UsageReport) -> int:
-    """Estimate how many of the bytes in use a compaction would free."""
+    """Estimate how many bytes a compaction would free."""
     database, total = report.database, report.prefixes[0]
     if database.revision <= max(database.compact_revision, 1):
         return 0
@@ -133,7 +133,7 @@ def _compaction(report: UsageReport, history_bytes: int) -> Step:
 
 
 def _has_room_for_copy(database: DatabaseUsage, needed_bytes: int) -> bool:
-    """Return whether the volume has space for a defragmentation's copy. True if that is unknown."""
+    """Return whether the volume has space for the copy that defragmentation makes, or True if unknown."""
     copy_bytes = needed_bytes * max(database.file_bytes, database.size_bytes) // database.size_bytes
     return not database.HasField("volume_free_bytes") or database.volume_free_bytes >= copy_bytes
 
@@ -171,7 +171,7 @@ def _more_space(report: UsageReport, quota: int) -> Step:
 
 
 def _largest_prefix(report: UsageReport) -> PrefixUsage | None:
-    """Return the leaf prefix of the report that has the most live bytes."""
+    """Return the leaf prefix with the most live bytes in the report."""
     rows = list(report.prefixes[1:])
     following = [row.depth for row in rows[1:]] + [0]
     leaves = [row for row, depth in zip(rows, following, strict=False) if depth <= row.depth]

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def report_json(report: UsageReport, program: Sequence[str]) -> dict[str, object]:
-    """Convert a report to JSON. `program` (name and connection flags) prefixes each advised command."""
+    """Convert a report to JSON. Recommended commands start with `program` (its name and connection flags)."""
     total, *prefixes = [_prefix_json(row, report.has_history) for row in report.prefixes]
     return {
         "database": _database_json(report.database),

@@ -9,8 +9,8 @@ from typing import Final
 
 from etcdpy.proto.usage_pb2 import KeyUsage, PrefixUsage, UsageReport, UsageRequest
 
-# These limits keep a report below 4 MiB. Longer keys are truncated, and not split into prefixes past that
-# point.
+# These limits keep a report below 4 MiB. A key longer than NAME_BYTES_MAX is truncated, and only the
+# truncated key is split into prefixes.
 NAME_BYTES_MAX: Final = 1024
 ROWS_MAX: Final = 1000
 DEPTH_MAX: Final = 64
@@ -92,7 +92,7 @@ class UsageSums:
     def __init__(self, request: UsageRequest) -> None:
         self._separator: bytes = request.separator
         self._depth: int = request.depth
-        # Stack of the last key's prefixes. A prefix's sums exclude those of its open child until that closes.
+        # Stack of the last key's prefixes. A child's sums are added to its parent when the child is closed.
         self._open = [_Level(request.prefix)]
         self._prefixes = _Best(request.prefixes_max)
         self._largest = _Best(request.keys_max)
@@ -156,7 +156,7 @@ class UsageSums:
         parent.live_bytes += level.live_bytes
         parent.history_bytes += level.history_bytes
         parent.versions += level.versions
-        # A parent scores higher than its children, so it is kept whenever one of them is.
+        # A parent scores higher than its children, so a child is never kept without its parent.
         size = level.live_bytes + level.history_bytes
         if self._prefixes.accepts(size, -depth):
             self._prefixes.add(size, -depth, level.message(depth).SerializeToString())
