@@ -1,8 +1,8 @@
 """Choose the size of a database's memory map when the address space is limited (`ulimit -v`).
 
-A map cannot grow while it has readers, so its size limits the file. A defragmentation or a received snapshot
-needs a second map, and the rest of the process needs address space too. The two maps and the process get a
-third each.
+A map cannot grow while it has readers, so the size of the map limits the size of the file. A defragmentation
+or a received snapshot needs a second map, and the rest of the process needs address space too. Each of these
+three gets a third of the address space.
 """
 
 from pathlib import Path

@@ -167,7 +167,7 @@ class Backend(Layers):
         self.retry_flush()  # writes nothing; only passes the failure to the waiting callback
 
     def stop_writing(self) -> None:
-        """Prevent further flushes, because the latest changes may be inconsistent after an error."""
+        """Prevent further flushes. Called after an error that may have left the changes inconsistent."""
         if self.failure is None:
             self.failure = BackendError("the member has failed, so its latest changes are not written")
 
@@ -191,9 +191,9 @@ class Backend(Layers):
         return self._flushes.is_active
 
     def should_flush(self, now: float) -> bool:
-        """Whether a flush is due: after enough operations, or after the interval if anything has changed.
+        """Whether a flush is due, because enough operations are pending or the interval has passed.
 
-        If the result is True, the caller must flush now, because this call restarts the interval.
+        No flush is due if nothing has changed. After True, the caller must flush: the interval has restarted.
         """
         if self._flushes.is_active or self.failure is not None:
             return False
@@ -261,7 +261,7 @@ class Backend(Layers):
         )
 
     def _writer(self) -> Callable[[Batch], None]:
-        """Return a function that writes a batch to the database, and to the copy during a defragmentation."""
+        """Return a function that writes a batch to the database and to any defragmentation copy."""
         database, copy, metrics = self.database, self._defragmenter.copy, self.metrics
 
         def write(batch: Batch) -> None:
@@ -317,7 +317,7 @@ class Backend(Layers):
         self._finish_flush(None)
 
     def flush_in_parts(self, *, kept: Bucket | None = None) -> None:
-        """Like `flush_sync`, but not atomic, and with memory use that does not depend on the file size.
+        """Like `flush_sync`, but not atomic. Its memory use does not depend on the file size.
 
         Use this only for a temporary database that is discarded after a crash or a BackendError.
 
@@ -358,7 +358,7 @@ class Backend(Layers):
         self._renew_reader()
 
     def sync(self) -> None:
-        """Fsync all flushes so far, for a backend that was opened with `sync=False`."""
+        """Fsync everything flushed so far. Needed only if the backend was opened with `sync=False`."""
         with explained(self.path):
             self.database.env.sync(True)
 
@@ -429,7 +429,7 @@ class Backend(Layers):
         self._defragmenter.keep_free(size_bytes)
 
     def switch_to(self, database: Database) -> None:
-        """Switch to the defragmented copy, which has all rows of the old file and any flush in progress."""
+        """Switch to the defragmented copy. It has all rows, including those of a flush in progress."""
         old, self.database = self.database, database
         self._renew_reader()
         if self._committer is None:
@@ -451,7 +451,7 @@ class Backend(Layers):
 
     @property
     def growth_bytes(self) -> int:
-        """Estimate of what the unflushed changes will add to the file."""
+        """The estimated number of bytes by which the unflushed changes will grow the file."""
         free_bytes = self.size_bytes - self.size_in_use_bytes
         return estimate_growth(
             self.database, self._reader, [self._frozen, self._open], self.size_bytes, free_bytes
@@ -474,7 +474,7 @@ class Backend(Layers):
         return self.database.view()
 
     def observe_file(self, observer: Callable[[Database], None]) -> None:
-        """Call `observer` with the current file: now, and after each flush and defragmentation."""
+        """Call `observer` with the current file now, and again after each flush and defragmentation."""
         self._observer = observer
         observer(self.database)
 
@@ -493,7 +493,7 @@ class Backend(Layers):
         self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
 
     def _stored_number(self, key: bytes) -> int:
-        """Return a number in the META bucket, or 0 if it is missing."""
+        """Return the number stored under `key` in the META bucket, or 0 if the key is missing."""
         value = self._reader.get(Bucket.META, key)
         if value is not None and len(value) != 8:
             raise BackendCorrupt(f"meta/{key.decode()} has {len(value)} bytes instead of 8")

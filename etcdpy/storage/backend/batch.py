@@ -56,7 +56,7 @@ class Overlay:
         return [*shelved, self.values] if self.values else shelved
 
     def keys(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[bytes]:
-        """Return the first `limit` (0: all) changed keys in [start, end) in order, including deleted ones."""
+        """Return up to `limit` (0 for all) changed or deleted keys in [start, end), in order."""
         recent = self._recent_keys(start, end, limit) if self.values else []
         if self._shelves is None:
             return recent
@@ -84,7 +84,7 @@ class Overlay:
         return found
 
     def _sort_new_keys(self) -> None:
-        """Sort the keys that are new since the last call."""
+        """Sort the keys that were added since the last call."""
         missing = len(self.values) - self._sorted
         if not missing:
             return
@@ -112,7 +112,7 @@ class Overlay:
             sleep(0)
 
     def _insert(self, number: int, keys: list[bytes]) -> None:
-        """Add sorted keys to a block, and split it if it becomes too long."""
+        """Add sorted keys to a block, and split the block if it becomes too long."""
         block = self._blocks[number]
         if not block or keys[0] > block[-1]:
             block += keys
@@ -156,7 +156,7 @@ class Batch:
         self.shelved = sum([overlay.shelved for overlay in self.overlays])
 
     def extend(self, later: "Batch") -> None:
-        """Add the changes of a later batch. No other thread may be reading this one."""
+        """Add the changes from a later batch. No other thread may be reading this batch."""
         for overlay, other in zip(self.overlays, later.overlays, strict=True):
             for part in other.parts():
                 overlay.values.update(part)
@@ -164,14 +164,14 @@ class Batch:
         self.shelve()
 
     def exchange(self, other: "Batch", bucket: int) -> None:
-        """Exchange the changes of one bucket with those in another batch."""
+        """Swap one bucket's changes between this batch and `other`."""
         self.overlays[bucket], other.overlays[bucket] = other.overlays[bucket], self.overlays[bucket]
         for batch in (self, other):
             batch.values[bucket] = batch.overlays[bucket].values
             batch.shelved = sum([overlay.shelved for overlay in batch.overlays])
 
     def discard(self) -> None:
-        """Free a large batch without holding the interpreter lock for long. It must no longer be read."""
+        """Free a large batch without holding the GIL for long. The batch must not be read afterwards."""
         for overlay in self.overlays:
             overlay.discard()
 

@@ -1,7 +1,7 @@
-"""Buckets of the database: etcd's own, and those that only etcdpy has.
+"""The database's buckets: those that etcd has, and those that only etcdpy has.
 
-A bucket is a small int that serves as a list index. Each bucket is a named LMDB database. etcd's buckets have
-the same names in snapshot files and hashes.
+A bucket is identified by a small int that serves as a list index, and is stored as a named LMDB database.
+Snapshot files and hashes use the same names for etcd's buckets.
 """
 
 from enum import IntEnum
@@ -22,7 +22,7 @@ class Bucket(IntEnum):
     AUTH_USERS = 8
     AUTH_ROLES = 9
     INDEX = 10
-    HISTORY = 11  # replaced by LINKS before the first release; `Store` refuses rows here
+    HISTORY = 11  # replaced by LINKS before the first release; `Store` fails if it is not empty
     ATTACHMENTS = 12
     COUNTS = 13
     V2 = 14

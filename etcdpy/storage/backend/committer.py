@@ -31,15 +31,15 @@ SORT_RUN_KEYS: Final = 1000
 # Compiled code releases the interpreter lock only while calling LMDB, so a large batch is sorted and written
 # in parts of this many keys. Each part takes a few milliseconds.
 PART_KEYS: Final = 16_384
-# The writer sleeps this long after each part of a large entry. A single-key LMDB call is too short for the
-# event loop to wake up and take the interpreter lock.
+# The writer sleeps this long after each part of a large entry, to let the event loop take the interpreter
+# lock. A single-key LMDB call releases the lock too briefly for the event loop to wake up.
 HANDOVER_S: Final = 0.000_05
-# Keys per transaction in `write_in_parts`. If each key dirties a different page, LMDB needs 4 MiB of memory.
+# Keys per transaction in `write_in_parts`. At worst, each key dirties its own page, which takes 4 MiB in all.
 TRANSACTION_KEYS: Final = 1024
 
 
 def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics") -> None:
-    """Write a batch completely or not at all, in one synced transaction."""
+    """Write a batch atomically, in one fsynced transaction."""
     started = perf_counter()
     if not database.path.exists():
         # Writes to a deleted file would be lost on restart, and by then the WAL entries needed to redo them
@@ -96,7 +96,7 @@ def _write_changes(
     keys: list[bytes],
     tally: Tally,
 ) -> None:
-    """Write the changes to the given sorted keys. Changes to the KEY bucket also update the tally."""
+    """Write the changes for `keys`, which must be sorted. For the KEY bucket, also update the tally."""
     if bucket is Bucket.KEY:
         _write_records(txn, database, values, keys, tally)
     else:
@@ -204,7 +204,7 @@ class Committer:
         self._worker.start()
 
     def submit(self, run: Callable[[], None], done: Done) -> Job:
-        """Queue a job. When it has run, call `done` with its error or None on the event loop thread."""
+        """Queue a job. Afterwards, `done` is called on the event loop thread with the error or None."""
         job = Job(run, done)
         self._jobs.put(job)
         return job

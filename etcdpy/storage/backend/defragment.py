@@ -5,8 +5,8 @@ out of ten keys were deleted evenly across a store, that copy would hardly be sm
 order fills every page.
 
 The copy is made in steps of a few megabytes, each reading the latest state of the database. Between steps the
-committer writes batches as usual, and also writes to the copy those rows that lie before its current
-position. Later rows are picked up by later steps, so the copy is complete after the last step.
+committer writes batches as usual. Changes to rows that have already been copied are also written to the copy.
+The other rows are picked up by later steps, so the copy is complete after the last step.
 
 Each step is fsynced, so that the final fsync does not have to write the whole file. A rename then replaces
 the old file. A crash leaves either the old file or the new one, and both contain all flushed data.
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 STEP_BYTES: Final = 4 << 20
 STEP_ROWS: Final = 16_384
 
-# The size of the copy is only an estimate, so copying starts if free space covers this fraction of it.
+# The size of the copy is only an estimate, so this fraction of it is enough free space to start copying.
 ESTIMATE_SHARE: Final = 0.7
 
 
@@ -69,7 +69,7 @@ class Copy:
         self._path = path
         self._map_bytes = map_bytes
         self._copy: Database | None = None
-        # Copy position: all tables before `_table` are copied, and `_table` itself up to the key `_last`.
+        # Copy position: all tables before `_table` are complete, and `_table` is copied up to key `_last`.
         self._table = 0
         self._last = b""
         self._failure: BackendError | None = None
@@ -122,7 +122,7 @@ class Copy:
         return reason
 
     def follow(self, batch: "Batch") -> None:
-        """Mirror a just-flushed batch into the copy, for the keys that the copy has already passed.
+        """Apply a just-flushed batch to the part of the database that has already been copied.
 
         Raises:
             BackendError: the copy cannot be written and has already replaced the source.
@@ -156,7 +156,7 @@ class Copy:
             remove_file(self._path)
 
     def _check_room(self, needed_bytes: int) -> None:
-        """Raise BackendFull if adding `needed_bytes` to the copy would leave less than `keep_free_bytes`.
+        """Raise BackendFull if writing `needed_bytes` more would leave less than `keep_free_bytes` free.
 
         The error reports the space needed for the whole copy, because the partial copy is then deleted.
         """
@@ -171,7 +171,7 @@ class Copy:
             )
 
     def _copy_rows(self) -> bool:
-        """Copy the rows of one step. Return False if there were none."""
+        """Copy one step's worth of rows. Return False if no rows were left."""
         source, copy = self._source.tables, self.database
         with self._source.env.begin() as source_txn:
             rows: list[Row] = []

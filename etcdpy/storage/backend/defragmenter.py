@@ -59,7 +59,7 @@ class Defragmenter:
             self.copy.keep_free_bytes = self._keep_free_bytes
 
     def cancel(self) -> None:
-        """Prevent the copy from replacing the file, and wait for its current step."""
+        """Prevent the copy from replacing the file, and wait for the current copy step to finish."""
         if self.copy is not None:
             self.copy.cancel()
             if self._committer is not None:
@@ -114,7 +114,7 @@ class Defragmenter:
         done = self._callbacks.pop(0)
         waiting, self._callbacks = self._callbacks, []
         if error is None and self._committer is not None:
-            # Call `done` only after the old file is closed, because the caller expects its space to be free.
+            # The caller expects the old file's space to be free, so call `done` only after closing it.
             self._old_files += 1
             self._committer.submit(lambda: None, lambda _: self._old_file_closed(done))
         else:

@@ -32,7 +32,7 @@ from etcdpy.storage.backend.file_check import check_file
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.tally import Tally
 
-# Address space to reserve, which uses no disk or memory. It is halved until the operating system accepts it.
+# Address space to reserve; it uses no disk or memory. The size is halved until the system accepts it.
 MAP_BYTES: Final = 1 << 40
 MAP_BYTES_MIN: Final = 1 << 28
 
@@ -50,11 +50,11 @@ NEW_SUFFIX: Final = ".new"
 
 
 class Database:
-    """An open LMDB file and its views. `Backend` uses one at a time.
+    """An open LMDB file and its views. A `Backend` uses one such file at a time.
 
     Raises:
         BackendLocked: another process has opened the file.
-        BackendError: the file cannot be opened, or is not a database of etcdpy.
+        BackendError: the file cannot be opened, or is not an etcdpy database.
     """
 
     def __init__(self, path: Path, map_bytes: int, *, sync: bool = True) -> None:
@@ -110,7 +110,7 @@ class Database:
         return (int(self.env.info()["last_pgno"]) + 1) * self.page_bytes
 
     def trim(self) -> None:
-        """Truncate the pages that a failed transaction left after the end of the database."""
+        """Remove the pages that a failed transaction left past the end of the database."""
         # Best effort: LMDB refuses new transactions if it cannot tell which meta page reached the disk.
         with suppress(lmdb.Error, OSError):
             txn = self.env.begin(write=True)
@@ -121,7 +121,7 @@ class Database:
                 txn.abort()
 
     def reader(self) -> Reader:
-        """Return a consistent view that must not be used after `close`."""
+        """Return a consistent view. It must not be used after the database is closed."""
         return Reader(self.env, self.buckets, self.tails)
 
     def view(self) -> Reader:
@@ -139,7 +139,7 @@ class Database:
         return 1 + self._views
 
     def retire(self) -> None:
-        """Close this file once its last view is closed, because the backend has switched to another."""
+        """Close this file once its last view is closed. Called after the backend switches files."""
         with self._views_lock:
             self._is_retired = True
             unused = self._views == 0

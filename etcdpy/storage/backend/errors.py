@@ -13,7 +13,7 @@ import lmdb
 from etcdpy.foundation.memory import address_limit_bytes
 from etcdpy.storage.backend.volume import volume_of
 
-# A write that fails with less free space than this is reported as a full disk. One batch can be this large.
+# A failed write is reported as a full disk if less than this is free, because one batch can be this large.
 FREE_BYTES_MIN: Final = 64 << 20
 
 _FULL: Final = (lmdb.MapFullError, lmdb.TxnFullError, lmdb.DiskError)
@@ -33,7 +33,7 @@ class BackendError(Exception):
 
 
 class BackendFull(BackendError):
-    """The disk is full, or the database has reached the size of its memory map."""
+    """The disk is full, or the database has filled its memory map."""
 
 
 class VolumeFull(BackendFull):
@@ -41,7 +41,7 @@ class VolumeFull(BackendFull):
 
 
 class BackendCorrupt(BackendError):
-    """The file is not a database of etcdpy, or it is damaged."""
+    """The file is damaged or is not an etcdpy database."""
 
 
 class BackendLocked(BackendError):
@@ -76,7 +76,7 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
 
 
 def is_out_of_address_space(error: lmdb.Error) -> bool:
-    """Return whether the error is a full memory map under an address space limit (`ulimit -v`)."""
+    """Return whether the error means that the memory map is full while `ulimit -v` is in effect."""
     return isinstance(error, lmdb.MapFullError) and address_limit_bytes() is not None
 
 
@@ -84,7 +84,7 @@ def is_out_of_address_space(error: lmdb.Error) -> bool:
 def explained(path: Path) -> Iterator[None]:
     """Convert LMDB exceptions raised in a `with` block to `BackendError`.
 
-    Wrap whole phases with it, such as startup. Wrapping each read would slow reads down.
+    Use this around whole phases, such as startup. Wrapping each read would slow reads down.
     """
     try:
         yield

@@ -14,8 +14,8 @@ from typing import Final
 
 from etcdpy.storage.backend.errors import damaged
 
-# Page header, in native byte order like all numbers here: page number, padding, flags, end of the offset
-# array, start of the nodes. The array of node offsets follows the header.
+# Page header: page number, padding, flags, end of the offset array, start of the nodes. The array of node
+# offsets follows the header. All numbers in the file are in native byte order.
 PAGE: Final = Struct("=QHHHH")
 BRANCH: Final = 1
 LEAF: Final = 2
@@ -43,7 +43,7 @@ class MissingPages(BadPages):
 
 
 def check_file(path: Path) -> None:
-    """Refuse a file that is not an LMDB database, or that lacks pages which are in use.
+    """Reject a file that is not an LMDB database, or that is missing any page that is in use.
 
     Raises:
         BackendCorrupt: the file is damaged.
@@ -77,7 +77,7 @@ class PageFile:
         self.main_rows, self.main_root = int(newest[18]), int(newest[19])
 
     def check_length(self) -> None:
-        """Check that the file has all pages that are in use."""
+        """Check that the file is long enough to contain every page that is in use."""
         free_root, last_page = self._free_root, self._last_page
         missing = last_page + 1 - self._pages
         if missing <= 0:
@@ -114,7 +114,7 @@ class PageFile:
                 yield from numbers[1 : 1 + numbers[0]].tolist()
 
     def _read(self, number: int, size: int = 0) -> bytes:
-        """Read a page, or `size` bytes from its start."""
+        """Read a whole page, or `size` bytes starting at that page."""
         size = size or self.page_bytes
         data = os.pread(self._descriptor, size, number * self.page_bytes) if number < self._pages else b""
         if len(data) < size:

@@ -44,7 +44,7 @@ def estimate_defragmented(reader: Reader, tally: Tally, in_use_bytes: int) -> in
 def estimate_growth(
     database: Database, reader: Reader, batches: list[Batch], size_bytes: int, free_bytes: int
 ) -> int:
-    """Estimate how much flushing `batches` will grow a file of `size_bytes` with `free_bytes` in free pages.
+    """Estimate how much the file will grow when `batches` are flushed. `free_bytes` counts its free pages.
 
     Free pages are assumed to be reused only for copy-on-write, because large values need contiguous pages.
     """
@@ -62,7 +62,7 @@ def estimate_growth(
 
 
 def _added_bytes(changes: Changes, rows: int, page_bytes: int) -> int:
-    """Estimate the disk space of `rows` rows, using the newest of `changes` as a sample."""
+    """Estimate the disk space for `rows` rows, using the newest items in `changes` as a sample."""
     sample = list(islice(reversed(changes.items()), _SAMPLE_ROWS))
     sizes = [row_bytes(len(key) + len(value), page_bytes) for key, value in sample if value is not None]
     return sum(sizes) * rows // max(len(sample), 1)

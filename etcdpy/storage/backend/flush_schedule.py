@@ -5,9 +5,9 @@ from typing import Final
 from etcdpy.storage.backend.committer import Done, Job, call_all
 from etcdpy.storage.backend.errors import BackendError
 
-# A write to a random key in a large store dirties one or two pages; larger batches dirty fewer per write. So
-# the committer pauses after each batch for this multiple of the batch's write time. The pause is capped,
-# because a longer one means more of the log to replay after a crash.
+# A write to a random key in a large store dirties one or two pages, but larger batches dirty fewer pages per
+# write. So after each batch, the committer pauses for this multiple of the batch's write time. The pause is
+# capped, because a longer pause leaves more of the log to replay after a crash.
 PAUSE_RATIO: Final = 4
 PAUSE_S_MAX: Final = 0.25
 # A batch of this many operations is flushed even during the pause.
@@ -45,7 +45,7 @@ class FlushSchedule:
 
 
 class FlushQueue:
-    """The flush in progress, and the callbacks that wait for it or for the next one. Each is called once."""
+    """The flush in progress, and the callbacks waiting for it or for the next flush. Each runs once."""
 
     def __init__(self) -> None:
         self.is_active = False

@@ -24,7 +24,7 @@ class Layers:
     """
 
     def __init__(self, database: Database) -> None:
-        self._hidden: Batch | None = None  # the inactive open batch while writes are staged
+        self._hidden: Batch | None = None  # while writes are staged, the batch that is not active
         self._open, self._frozen = Batch(), Batch()
         self._reader = database.reader()
         self._read = self._reader.read
@@ -90,7 +90,7 @@ class Layers:
     def page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[Row], bytes | None]:
-        """Return about `rows_max` rows from the start of [start, end), and the next page's start or None.
+        """Return about the first `rows_max` rows of [start, end), and the next page's start (or None).
 
         Use this for scans that are interleaved with other work. No transaction stays open between pages, so
         each page reflects the current state.
@@ -100,7 +100,7 @@ class Layers:
         next_start = stored[-1][0] + AFTER if stored and not is_short else None
         changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
         if len(changed) > rows_max:
-            # Unflushed keys between two stored keys can far exceed a page, so cut the page short.
+            # There may be far more than a page of unflushed keys between two stored keys, so stop early.
             next_start = changed[rows_max]
             del changed[rows_max:]
             del stored[bisect_left(stored, next_start, key=itemgetter(0)) :]
@@ -137,11 +137,11 @@ class Layers:
         return found
 
     def last(self, bucket: int) -> Row | None:
-        """Return the last row of a bucket without long keys."""
+        """Return the last row of a bucket. The bucket must have no long keys."""
         return self.floor(bucket, b"", b"\xff" * CHUNK)
 
     def entries(self, bucket: int) -> int:
-        """Return the number of rows of a bucket on disk, without unflushed changes."""
+        """Return the number of rows in a bucket on disk, ignoring unflushed changes."""
         return self._reader.entries(bucket)
 
     @property
@@ -151,7 +151,7 @@ class Layers:
 
     @property
     def open_operations(self) -> int:
-        """Number of operations that wait for the next flush."""
+        """Number of operations waiting for the next flush."""
         return self._open.operations
 
     # ---- staged writes
@@ -174,7 +174,7 @@ class Layers:
         self._open, self._hidden = hidden, self._open
 
     def end_staging(self) -> None:
-        """Make the staged batch, which must be active, the only open batch."""
+        """End staging: the staged batch, which must be active, becomes the regular open batch."""
         assert self._hidden is not None, "no writes are staged"
         assert self._hidden.is_empty, "something was written beside the staged batch"
         self._hidden = None
@@ -182,7 +182,7 @@ class Layers:
     # ---- the layers
 
     def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
-        """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""
+        """Return up to `limit` (0 for all) keys in [start, end) that have unflushed changes, in order."""
         changed = self._open.overlays[bucket].keys(start, end, limit)
         frozen = self._frozen.overlays[bucket].keys(start, end, limit)
         if frozen:
@@ -195,7 +195,7 @@ class Layers:
         return self._frozen.overlays[bucket].get(key) if value is MISSING else value
 
     def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:
-        """Merge the unflushed changes to the keys in `changed` into `rows`, in key order."""
+        """Apply the unflushed changes for the keys in `changed` to `rows`, keeping key order."""
         if not changed:
             return rows
         merged: dict[bytes, bytes | None] = dict(rows)

@@ -41,7 +41,7 @@ def _root(bucket: int) -> "blake2b":
 
 
 def tail_key(bucket: int, key: bytes) -> bytes:
-    """Return the key in `tails` that has the value of a long key."""
+    """Return the key under which the value of a long key is stored in `tails`."""
     assert len(key) > CHUNK, f"{len(key)} bytes fit into one chunk of {CHUNK}"
     cut = (len(key) - 1) // CHUNK * CHUNK
     digest = _root(bucket)
@@ -63,7 +63,7 @@ def _marks(bucket: int, key: bytes) -> list[bytes]:
 
 
 def rows_of(bucket: int, key: bytes) -> Iterator[tuple[bool, bytes]]:
-    """Yield (is in `tails`, row key) for each row that changing a long key may write or remove."""
+    """Yield (whether in `tails`, row key) for each row that a change to a long key may affect."""
     yield True, tail_key(bucket, key)
     for number, mark in enumerate(_marks(bucket, key)):
         yield number > 0, mark
@@ -112,7 +112,7 @@ def rows_end(end: bytes) -> bytes:
 def expand(
     txn: "lmdb.Transaction", bucket: int, tails: Any, rows: list[Row], start: bytes, end: bytes | None
 ) -> Iterator[Row]:
-    """Yield `rows`, with each mark replaced by the long keys below it that are in [start, end)."""
+    """Yield `rows`, replacing each mark with the long keys under it that fall in [start, end)."""
     for key, value in rows:
         if len(key) <= CHUNK:
             yield key, value
@@ -137,8 +137,8 @@ class _Level:
 def _below(
     txn: "lmdb.Transaction", bucket: int, tails: Any, chunk: bytes, start: bytes, end: bytes | None
 ) -> Iterator[Row]:
-    """Yield the long keys below the mark of `chunk` that are in [start, end)."""
-    # Iterative, because a 1.5 MB key has three thousand levels, which exceeds the recursion limit.
+    """Yield the long keys under the mark for `chunk` that fall in [start, end)."""
+    # Use a loop, because a 1.5 MB key has three thousand levels, which exceeds the recursion limit.
     level = _enter(txn, tails, None, _root(bucket), chunk, 0, start, end)
     stack = [level]
     while stack:
@@ -162,7 +162,7 @@ def _enter(
     start: bytes,
     end: bytes | None,
 ) -> _Level:
-    """Open the container below `chunk`, which starts at `offset` in the key."""
+    """Open the container under `chunk`. `offset` is the chunk's position in the key."""
     digest = digest.copy()
     digest.update(chunk)
     inner = offset + CHUNK

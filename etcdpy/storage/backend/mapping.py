@@ -1,6 +1,6 @@
 """System calls on LMDB's memory map of a file: locking it in memory, and controlling read-ahead.
 
-py-lmdb supports neither and does not expose the map's address, so that is read from `/proc/self/maps`.
+py-lmdb supports neither call and does not expose the map's address, which is read from `/proc/self/maps`.
 """
 
 import ctypes

@@ -1,7 +1,7 @@
 """Read a database file that no member has open, such as a copy, without modifying or creating any file.
 
 A copy may be truncated, or may mix pages from different times if a member was writing during the copy. LMDB
-would crash on such a file or return wrong rows, so every page of the tables to be read is validated first.
+would crash on such a file or return wrong rows, so all pages of the needed tables are validated first.
 """
 
 import mmap
@@ -41,14 +41,14 @@ class MissingTable(Exception):
 
 @contextmanager
 def open_read_only(path: Path, descriptor: int, on_read: Callable[[int], None]) -> Iterator[Reader]:
-    """Check an open file and yield a view of it, which has only etcd's buckets.
+    """Validate an open file and yield a view of it. The view has only etcd's buckets.
 
     Args:
         on_read: called with the number of bytes that were checked since its last call.
 
     Raises:
-        BadPages: the file is damaged; MissingPages if it is truncated.
-        MissingTable: it is not a database of etcdpy.
+        BadPages: the file is damaged. The subclass MissingPages means that it is truncated.
+        MissingTable: the file is not an etcdpy database.
     """
     file = PageFile(descriptor)
     file.check_length()
@@ -81,7 +81,7 @@ def open_read_only(path: Path, descriptor: int, on_read: Callable[[int], None]) 
 
 
 class _TableCheck:
-    """Checks that each table is a tree with ordered keys and the right row count, and shares no page."""
+    """Checks that each table is a tree with sorted keys, the right row count and no shared pages."""
 
     def __init__(self, data: mmap.mmap, page_bytes: int, on_read: Callable[[int], None]) -> None:
         self._data = data
@@ -160,7 +160,7 @@ class _TableCheck:
                 tables[key] = page[middle : middle + value_bytes]
 
     def _visit(self, number: int, count: int) -> bytes:
-        """Mark `count` pages from `number` on as visited, and return the content of the first."""
+        """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
         if number + count > len(self._is_visited):
             raise BadPages(f"it refers to page {number + count - 1} of {len(self._is_visited)}")
         for one in range(number, number + count):

@@ -1,7 +1,7 @@
 """Read a consistent view of the database: its state when the read transaction began.
 
-A `Reader` may move between threads, but only one may use it at a time. LMDB cannot reuse pages that an open
-reader might still need, so the file grows until the reader is closed.
+A `Reader` may move between threads, but only one thread may use it at a time. LMDB cannot reuse pages that an
+open reader might still need, so the file grows until the reader is closed.
 """
 
 from bisect import bisect_left
@@ -119,7 +119,7 @@ class Reader:
     def value_page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[bytes], bytes | None]:
-        """Return the first values of [start, end), and the next start or None. Requires no long keys."""
+        """Like `Layers.value_page`, but without unflushed changes. There must be no long keys."""
         values: list[bytes] = []
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
@@ -173,16 +173,16 @@ class Reader:
         return next(self.descend(bucket, start, end), None)
 
     def last(self, bucket: int) -> Row | None:
-        """Return the last row of a bucket without long keys."""
+        """Return the last row of a bucket. The bucket must have no long keys."""
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             return cursor.item() if cursor.last() else None
 
     def entries(self, bucket: int) -> int:
-        """Return the number of rows of a bucket. Long keys with the same first chunk count as one."""
+        """Return the number of rows in a bucket. Long keys that share a first chunk count as one row."""
         return int(self._txn.stat(self.dbs[bucket])["entries"])
 
     def table_bytes(self, bucket: int) -> int:
-        """Return the size of the pages of a bucket."""
+        """Return the total size of a bucket's pages."""
         return table_bytes(self._txn, self.dbs[bucket])
 
     def overflow_bytes(self, bucket: int) -> int:
@@ -191,7 +191,7 @@ class Reader:
         return int(stat["overflow_pages"] * stat["psize"])
 
     def pages_in_use(self) -> int:
-        """Return the number of pages in use, including the two meta pages. They are counted only once."""
+        """Return the number of pages in use, including the two meta pages. The result is cached."""
         if not self._pages_in_use:
             stats = [self._txn.stat(db) for db in (*self.dbs, self._tails)]
             self._pages_in_use = 2 + sum(stat[kind] for stat in stats for kind in _PAGE_KINDS)
@@ -199,7 +199,7 @@ class Reader:
 
 
 def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES_MAX) -> list[Row]:
-    """Return up to `rows_max` rows, stopping after the row whose value brings the total to `bytes_max`."""
+    """Return up to `rows_max` rows, stopping as soon as their values add up to `bytes_max` or more."""
     taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
     found: Iterator[Any] = islice(rows, rows_max)
     for row in found:

@@ -1,6 +1,6 @@
-"""Keep a member's database file in memory: in the page cache and, with `--memory-mlock`, locked there.
+"""Keep a member's database file in the page cache and, with `--memory-mlock`, lock it in memory.
 
-This tracks the file as flushes grow it, and as defragmentations and received snapshots replace it.
+This continues as flushes grow the file, and as defragmentations and received snapshots replace it.
 """
 
 from collections.abc import Callable
@@ -44,7 +44,7 @@ class Residency:
             self._warmer.wait(timeout_s)
 
     def _switch_to(self, database: Database) -> None:
-        # Unlock the old file, which open views may keep mapped, so that only one counts against `ulimit -l`.
+        # Open views may keep the old file mapped. Unlock it, so that it stops counting against `ulimit -l`.
         if self._database is not None and self._mapping is not None:
             self._database.while_open(self._mapping.unlock)
         self._database, self._mapping, self._warmer = database, None, None

@@ -29,7 +29,7 @@ _MARSHAL_VERSION: Final = 2  # later versions deduplicate objects, which is slow
 
 
 class RowSorter:
-    """Sorts rows that are single byte strings, which is twice as fast as sorting key-value pairs.
+    """Sorts rows, each a single byte string. That is twice as fast as sorting key-value pairs.
 
     Raises:
         OSError: a temporary file cannot be written in `directory`.
@@ -85,7 +85,7 @@ class RowSorter:
 
 
 class _RunFile:
-    """A temporary file with runs. Each block is its length followed by its rows."""
+    """A temporary file that holds sorted runs. Each block is stored as a length followed by its rows."""
 
     def __init__(self, directory: Path) -> None:
         self.runs: list[_Run] = []
@@ -112,7 +112,7 @@ class _RunFile:
 
 
 class _Run:
-    """The unread part of a run: `rows` in memory, and the blocks after them."""
+    """The unread part of a run: the `rows` in memory, followed by the blocks that are still on disk."""
 
     def __init__(self, descriptor: int, start: int, end: int) -> None:
         self.rows: list[bytes] = []

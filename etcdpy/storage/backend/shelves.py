@@ -48,7 +48,7 @@ class Shelves:
         return self.parts[bisect_right(self._starts, key)].get(key, MISSING)
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-        """Return the first `limit` (0: all) keys in [start, end) in order."""
+        """Return up to `limit` (0 for all) keys in [start, end), in order."""
         starts, number = self._starts, bisect_right(self._starts, start)
         found = between(self._sorted_keys(number), start, end, limit)
         while number < len(starts) and (end is None or starts[number] < end) and not 0 < limit <= len(found):
@@ -71,7 +71,7 @@ class Shelves:
 
 
 def between(keys: list[bytes], start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-    """Return the first `limit` (0: all) of the sorted keys that are in [start, end)."""
+    """Return up to `limit` (0 for all) keys in [start, end) from a sorted list."""
     low = bisect_left(keys, start) if start else 0
     high = len(keys) if end is None else bisect_left(keys, end, low)
     return keys[low : min(high, low + limit) if limit else high]

@@ -1,11 +1,11 @@
 """The database size that counts toward the quota: what etcd's buckets would occupy in a bbolt file.
 
 The size of the LMDB file is not comparable to etcd's. It also includes the derived buckets, the free pages
-left by their copy-on-write, and whole pages for each value above 2 KB. So the KEY bucket's records are
+that updating them leaves behind, and whole pages for each value above 2 KB. So the KEY bucket's records are
 counted as they are written and removed. etcd's other buckets have short rows and are counted by their pages.
 
-The tally is stored with each transaction, in LMDB's unnamed database. Earlier releases ignore that row. It
-includes a fingerprint of the KEY bucket, so it is recomputed after such a release has changed the data.
+The tally is stored with each transaction, in LMDB's unnamed database. Earlier releases ignore that row. The
+row includes a fingerprint of the KEY bucket, so the tally is recomputed if such a release changes the data.
 """
 
 from struct import Struct
@@ -15,7 +15,7 @@ from zlib import crc32
 from etcdpy.storage.backend.buckets import ETCD_BUCKETS, Bucket
 from etcdpy.storage.backend.long_keys import Row
 
-# bbolt's page layout. etcd fills a leaf to 90 %, but with at least two rows.
+# bbolt's page layout. etcd fills each leaf to 90 %, but always puts at least two rows in it.
 PAGE_BYTES: Final = 4096
 HEADER_BYTES: Final = 16
 ELEMENT_BYTES: Final = 16
@@ -30,7 +30,7 @@ _KEY: Final = Bucket.KEY.value
 
 
 def record_bytes(size: int) -> int:
-    """Return the space per record in a bbolt file whose records all have `size` bytes (key plus value)."""
+    """Return the space that a record takes in a bbolt file if all records are `size` bytes long."""
     element = ELEMENT_BYTES + size
     rows = max(LEAF_ROWS_MIN, LEAF_BYTES // element)
     return _leaf_pages(rows * element) * PAGE_BYTES // rows
@@ -126,7 +126,7 @@ class Tally:
 
 
 def table_bytes(txn: Any, db: Any) -> int:
-    """Return the size of the pages of one LMDB database."""
+    """Return the total size of the pages in one LMDB database."""
     stat = txn.stat(db)
     return int((stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]) * stat["psize"])
 

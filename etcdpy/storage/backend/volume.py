@@ -6,7 +6,7 @@ from pathlib import Path
 from threading import Lock
 from typing import Any, Final, NamedTuple
 
-# Size of the reserve. It covers the flushes (unless large) between the disk filling up and the NOSPACE alarm.
+# Size of the reserve. Unless flushes are large, it lasts from the disk filling up until the NOSPACE alarm.
 SPARE_BYTES: Final = 1 << 20
 
 
@@ -19,7 +19,7 @@ class Volume(NamedTuple):
 
 
 def volume_of(directory: Path) -> Volume | None:
-    """Return the volume of a directory, or None if it was removed or its file system reports no size."""
+    """Return a directory's volume, or None if the directory is gone or the volume reports no size."""
     try:
         device, stat = directory.stat().st_dev, os.statvfs(directory)
     except OSError:
@@ -30,7 +30,7 @@ def volume_of(directory: Path) -> Volume | None:
 
 
 class Spare:
-    """Disk space reserved in an anonymous file, which a crash cannot leak. Any thread may release it."""
+    """Disk space reserved in an anonymous file, so a crash cannot leak it. Any thread may release it."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

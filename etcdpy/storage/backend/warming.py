@@ -19,10 +19,10 @@ CHUNK_BYTES: Final = 4 << 20
 # `wait` returns early once this many consecutive chunks were already in the page cache.
 CACHED_CHUNKS_MIN: Final = 16
 CHECK_INTERVAL_S: Final = 0.2
-# Major page faults per check above which the file is warmed again. A scan of a cold file exceeds this even on
-# a rotating disk.
+# The file is warmed again if there are more major page faults than this between two checks. A scan of a cold
+# file exceeds this limit even on a rotating disk.
 FAULTS_MAX: Final = 16
-# Pause after re-reading the file, as a multiple of the time that took. Other programs may need the cache too.
+# Pause after re-reading the file, as a multiple of the read time. Other programs may need the cache too.
 PAUSE_RATIO: Final = 4
 
 

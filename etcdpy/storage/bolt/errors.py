@@ -12,7 +12,7 @@ class CorruptFile(BoltError):
 
 
 class TruncatedFile(CorruptFile):
-    """The file is shorter than the database in it."""
+    """The file ends before the end of the database that it contains."""
 
 
 class KeyTooLong(BoltError):
@@ -20,7 +20,7 @@ class KeyTooLong(BoltError):
 
 
 class NoSuchBucket(BoltError):
-    """The database has no bucket of this name."""
+    """The database has no bucket with this name."""
 
     def __init__(self, name: bytes) -> None:
         super().__init__(f"no bucket {name!r}")

@@ -1,8 +1,8 @@
-"""Reads bbolt files: snapshots, databases received from other members, data directories of etcd.
+"""Read bbolt files: snapshots, databases received from other members, and etcd's data directories.
 
-The content is untrusted. The reader checks every reference before it follows it, visits each page at most
-once and requires ascending keys. Reading therefore always terminates, either with at most as many records as
-fit into the file or with `CorruptFile`. The file is memory-mapped, so memory use stays small. Nested buckets
+The content is untrusted. The reader checks every reference before following it, visits each page at most once
+and requires ascending keys. Reading therefore always terminates, and never yields more records than fit in
+the file. Damage raises `CorruptFile`. The file is memory-mapped, so memory use stays small. Nested buckets
 are not supported, because etcd has none.
 """
 
@@ -181,7 +181,7 @@ class BoltFile:
         return counts
 
     def _find_roots(self) -> dict[bytes, tuple[int, int]]:
-        """Return the location of each bucket's root: (page id, 0), or start and end of an inline bucket."""
+        """Locate each bucket's root: (page id, 0), or (start, end) offsets for an inline bucket."""
         if self._roots is None:
             roots: dict[bytes, tuple[int, int]] = {}
             visited = _VisitedPages(self.meta.high_water)
@@ -291,7 +291,7 @@ class BoltFile:
     def _node(
         self, page_id: int, visited: _VisitedPages, low: bytes = b"", high: bytes | None = None
     ) -> _Node:
-        """Return a tree page that has not been visited before. Raises CorruptFile."""
+        """Return the node for a tree page. Raises CorruptFile if it is invalid or already visited."""
         page_bytes = self.meta.page_bytes
         if not META_PAGES <= page_id < self.meta.high_water:
             raise CorruptFile(f"reference to page {page_id} of {self.meta.high_water}")
@@ -350,7 +350,7 @@ class _VisitedPages:
         self._visited = bytearray(high_water)
 
     def add(self, page_id: int, count: int) -> None:
-        """Mark `count` pages. Raises CorruptFile if one of them has been visited before."""
+        """Mark `count` pages as visited. Raises CorruptFile if any of them was visited before."""
         if page_id + count > len(self._visited):
             raise CorruptFile(
                 f"page {page_id} has {count} pages but the file ends at page {len(self._visited)}"
@@ -366,10 +366,10 @@ class _VisitedPages:
 
 
 def _choose_meta(data: bytes | mmap.mmap) -> Meta:
-    """Return the newer valid meta page.
+    """Return the newest valid meta page.
 
-    The offset of the second meta page is the page size. If the first is damaged, that size is unknown, so all
-    valid sizes are tried.
+    The second meta page starts one page into the file. If the first meta page is damaged, the page size is
+    unknown, so all valid sizes are tried.
     """
     candidates = [decode_meta(data[:META_BYTES])]
     first = candidates[0]

@@ -1,6 +1,6 @@
 """Snapshot files as `etcdctl snapshot save` writes them: a bbolt database followed by its SHA-256 digest.
 
-A database's size is a multiple of 512 bytes, so a remainder of 32 bytes shows that a file has a digest.
+A database's size is a multiple of 512 bytes, so a file with 32 bytes more than that ends with a digest.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ def summarize(buckets: Buckets, size_bytes: int, keys: KeySet | None = None) -> 
 
 
 def _update_keys(name: bytes, value: bytes, keys: KeySet) -> int:
-    """Add the key of a record to `keys`, or remove it for a tombstone. Return the revision of the record."""
+    """Add a record's key to `keys`, or remove the key if it is a tombstone. Return the record's revision."""
     if len(name) not in (_REVISION_BYTES, _TOMBSTONE_BYTES):
         raise CorruptFile(f"cannot parse revision key: {name!r} has {len(name)} bytes")
     try:

@@ -53,7 +53,7 @@ Buckets = Mapping[bytes, Source]
 
 _TRANSACTION_ID: Final = 2  # the newer meta page is page 0, as in copies written by bbolt
 _PAGE_BYTES_MAX: Final = 1 << 16  # keeps a page's element count far below the 16-bit limit
-# When a branch is full, its newest child moves to the next branch, so that each has at least two children.
+# When a branch is full, its newest child moves to the next branch, so every branch has two or more children.
 _SPLIT_CHILDREN_MIN: Final = 3
 # Minimum rows per leaf, as in bbolt. Two large values in one leaf waste less space than in two leaves.
 _LEAF_ROWS_MIN: Final = 2
@@ -73,7 +73,7 @@ class DatabaseLayout(NamedTuple):
         return self.high_water * self.page_bytes
 
     def encode(self) -> bytes:
-        """Return the meta pages, with which the file begins."""
+        """Encode the two meta pages that go at the start of the file."""
         newer = Meta(self.page_bytes, self.root, NO_FREELIST, self.high_water, _TRANSACTION_ID)
         return encode_meta(0, newer) + encode_meta(1, newer._replace(transaction_id=_TRANSACTION_ID - 1))
 
@@ -177,7 +177,7 @@ class DatabaseBuilder:
 
 
 class _Pages:
-    """Assigns page ids, and collects the encoded pages in their order."""
+    """Assigns page ids, and collects the encoded pages in file order."""
 
     def __init__(self, page_bytes: int, encode: bool) -> None:
         self.page_bytes = page_bytes
@@ -213,7 +213,7 @@ class _Tree:
         self._levels: list[_Branch] = []
 
     def add(self, rows: list[Row]) -> None:
-        """Add records, and write all leaves but the last one."""
+        """Add records, and write every leaf except the last, which may still grow."""
         rows = self._leaf + rows
         offsets = _offsets(rows)
         cuts = [0]
@@ -230,7 +230,7 @@ class _Tree:
             self._write_leaves(rows, offsets, cuts)
 
     def finish_bucket(self) -> bytes:
-        """Finish the tree. Return its value in the root bucket: the root page id, or the inline bucket."""
+        """Finish the tree. Return the value to store in the root bucket: a page id or an inline bucket."""
         rows, offsets = self._leaf, _offsets(self._leaf)
         if self._levels or HEADER_BYTES + offsets[-1] > self._pages.page_bytes // 4:
             return BUCKET_HEADER.pack(self.finish(), 0)

@@ -86,7 +86,7 @@ class CommittedReader:
         raise EntryUnavailable(f"the log has no entry {committed[0]} of term {committed[1]}")
 
     def _records(self, names: Sequence[SegmentName]) -> Iterator[tuple[SegmentName, RecordReader, int, int]]:
-        """Yield each record with its segment, offset and preceding CRC. Skip each segment's CRC record."""
+        """Yield each record with its segment, its offset and the running CRC before it. Skip CRC records."""
         for name in names:
             path, offset = self._directory / str(name), 0
             crc: int | None = None

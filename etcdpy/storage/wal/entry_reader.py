@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.storage.wal.files import Files
     from etcdpy.storage.wal.segment import SegmentName
 
-# Size at which a new run starts, and the size of one file read (unless a single record is larger).
+# A new run starts after this many bytes. File reads have this size too, unless a single record is larger.
 RUN_BYTES: Final = 256 * 1024
 
 _INDEX: Final = attrgetter("first")
@@ -33,7 +33,7 @@ class EntryUnavailable(Exception):
 
 
 class Run(NamedTuple):
-    """The start of a run of consecutive entries: first index, file position, and running CRC there."""
+    """The start of a run of consecutive entries: its first index, file position and running CRC."""
 
     first: int
     segment: SegmentName
@@ -92,7 +92,7 @@ class EntryReader:
         self._rest: Run | None = None
 
     def read(self, low: int, high: int, records_max: int) -> list[bytes]:
-        """Return a prefix of the entries `low` to `high`, scanning at most `records_max` records.
+        """Return the first few entries from `low` to `high`, scanning at most `records_max` records.
 
         The result is empty if the scan has not reached `low` yet; call again to continue.
 
@@ -125,7 +125,7 @@ class EntryReader:
 
 
 def read_records(files: Files, path: Path, offset: int) -> bytes:
-    """Read a block at `offset` that is large enough to hold the first record there."""
+    """Read a block of bytes at `offset` that contains at least one whole record."""
     data = files.read_at(path, offset, RUN_BYTES)
     _, end = read_sizes(0, read_length(data, 0))
     return data if end <= len(data) else files.read_at(path, offset, end)

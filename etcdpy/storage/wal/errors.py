@@ -16,7 +16,7 @@ _START_OVER = (
 
 
 class WalError(Exception):
-    """Base class of the errors of the write-ahead log and the snapshot files."""
+    """Base class for errors from the write-ahead log and the snapshot files."""
 
 
 class CorruptRecord(WalError):
@@ -44,7 +44,7 @@ class MissingEntries(WalError):
 
 
 class MissingSnapshotRecord(WalError):
-    """The log has no record of the requested snapshot, or its record has a different term."""
+    """The log has no record of the requested snapshot, or the record has a different term."""
 
     def __init__(self, directory: Path, reason: str) -> None:
         super().__init__(f"{directory}: {reason}. Open it at one of the snapshots recorded in the log.")

@@ -24,7 +24,7 @@ class Files(Protocol):
     """File system operations. They raise `OSError`."""
 
     def open(self, path: Path, *, create: bool = False) -> int:
-        """Open a file for reading and writing. `create` creates it (mode 0600) if it does not exist."""
+        """Open a file for reading and writing. With `create`, a missing file is created with mode 0600."""
 
     def close(self, descriptor: int) -> None: ...
 
@@ -50,7 +50,7 @@ class Files(Protocol):
     def remove(self, path: Path) -> None: ...
 
     def make_directory(self, path: Path) -> None:
-        """Create the directory (mode 0700) and its parents and fsync them. It may exist already."""
+        """Create a directory (mode 0700) and any missing parents, and fsync them. No-op if it exists."""
 
     def list_directory(self, path: Path) -> list[str]:
         """Return the sorted names in the directory, or an empty list if it does not exist."""
@@ -174,7 +174,7 @@ def remove_file(files: Files, path: Path) -> bool:
 
 
 def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:
-    """Write all of `data`. A short write is continued, so that its cause surfaces as an `OSError`."""
+    """Write all of `data`. After a short write, keep writing, so that the cause raises an `OSError`."""
     written = files.pwrite(descriptor, data, offset)
     while written < len(data):
         step = files.pwrite(descriptor, memoryview(data)[written:], offset + written)

@@ -46,7 +46,7 @@ SEGMENTS_MAX: Final = 5
 # Maximum number of segments that `Log.held_index` can retain (1 GiB).
 HELD_SEGMENTS_MAX: Final = 16
 
-# Limits for zero-filling ahead of the write offset. Within them, the amount equals the bytes already used.
+# Within these limits, the log zero-fills as many bytes ahead as it has already written to the segment.
 AHEAD_BYTES_MIN: Final = 1 << 16
 AHEAD_BYTES_MAX: Final = 1 << 22
 
@@ -76,7 +76,7 @@ class Log:
         self.last_index = 0
         """Index of the newest entry, or of the newest snapshot record if that is higher."""
         self.held_index = 0
-        """Keep the segments from this index on (0: none). Ignored if they exceed `HELD_SEGMENTS_MAX`."""
+        """Keep the segments from this index on (0 for none), unless they exceed `HELD_SEGMENTS_MAX`."""
         self._files = files
         self._segment_bytes = segment_bytes
         self._segments_max = segments_max
@@ -190,7 +190,7 @@ class Log:
         return self._segments[-1][1]
 
     def end_sync(self, took_s: float, error: OSError | None) -> None:
-        """Record the result of the sync after `begin_sync`. Raises `LogFailed` if there is an error."""
+        """Record the result of the fsync started with `begin_sync`. Raises `LogFailed` on an error."""
         if error is not None:
             raise self._fail(error) from error
         self.metrics.syncs_s.observe(took_s)
@@ -223,7 +223,7 @@ class Log:
         return EntryReader(self._files, self.directory, self._runs)
 
     def forget_entries(self) -> None:
-        """Hide all existing entries from readers. Entries before a received snapshot may be uncommitted."""
+        """Hide all existing entries from readers. Those before a received snapshot may be uncommitted."""
         self._runs.clear()
 
     def release_to(self, index: int) -> None:
@@ -246,7 +246,7 @@ class Log:
         return bool(self._segments_max) and bool(self._released(self._names, kept_index))
 
     def trim(self, kept_index: int) -> None:
-        """Delete the released segments, except those with entries from `kept_index` on (if not 0)."""
+        """Delete the released segments. If `kept_index` is not 0, keep the entries from there on."""
         self._remove(self._released(self._names, kept_index))
 
     def _released(self, names: list[SegmentName], kept_index: int) -> list[SegmentName]:
@@ -260,7 +260,7 @@ class Log:
         return released
 
     def close(self) -> None:
-        """Sync and close the files. A log that has failed is not synced."""
+        """Fsync and close the files. The fsync is skipped if the log has failed."""
         try:
             if self._failure is None:
                 self.sync()
@@ -382,7 +382,7 @@ class Log:
         return LogFailed(self.directory / str(self._segments[-1][0]), error)
 
     def _cut(self) -> None:
-        """Truncate the newest segment to its content and begin the next one."""
+        """Truncate the unused end of the newest segment, and start the next segment."""
         files, (old, old_descriptor) = self._files, self._segments[-1]
         files.truncate(old_descriptor, self._offset)
         files.fdatasync(old_descriptor)
@@ -419,7 +419,7 @@ class Log:
         self._remove([name for name in names[: max(surplus, 0)] if name < self._segments[0][0]])
 
     def _remove(self, unneeded: list[SegmentName]) -> None:
-        """Remove the oldest segments first, so that a crash leaves no gap."""
+        """Remove segments, oldest first, so that a crash cannot leave a gap."""
         for name in unneeded:
             with suppress(FileNotFoundError):  # an operator may have deleted it to free space
                 self._files.remove(self.directory / str(name))

@@ -57,8 +57,8 @@ _TAG_KIND: Final = 0x08
 _TAG_CRC: Final = 0x10
 _TAG_DATA: Final = 0x1A
 
-# Fifteen of sixteen CRCs exceed 28 bits and encode as a five-byte varint: two byte pairs plus the top four
-# bits. Three table lookups take a third of the time of `encode_varint`.
+# Fifteen out of sixteen CRCs exceed 28 bits and are encoded as a five-byte varint: two byte pairs plus the
+# top four bits. Looking these three parts up in tables takes a third as long as `encode_varint`.
 _TOP_BITS: Final = [bytes((value,)) for value in range(16)]
 _LONG_CRC: Final = 1 << 28
 
@@ -94,7 +94,7 @@ def encode_records(frames: list[bytes], kind: RecordKind, records: list[tuple[in
 
 
 def encode_record(kind: RecordKind, data: bytes, crc: int) -> tuple[bytes, int]:
-    """Return one frame and the running CRC after it. A CRC record has no data and contains `crc` itself."""
+    """Return a record's frame and the new running CRC. A CRC record stores `crc` and has no data."""
     if kind is RecordKind.CRC:
         assert not data, f"a CRC record with {len(data)} bytes of data"
         body = bytes((_TAG_KIND, kind, _TAG_CRC)) + encode_varint(crc)
@@ -122,12 +122,12 @@ def _length_field(size: int, padding: int) -> bytes:
 
 
 class RecordReader:
-    """Reads the records of one segment from `offset` on and checks the CRC chain.
+    """Reads the records of one segment, starting at `offset`, and checks the CRC chain.
 
     The records end at a length field of zero or at the end of the data. `offset` is the end of the last valid
-    record, also after `BadRecord`, and `crc` the running CRC there. With `crc=None` the first record defines
-    the CRC, because there is no earlier segment. After `advance`, `start`, `kind` and `body` describe the
-    record that was read.
+    record, even after `BadRecord`, and `crc` is the running CRC at that point. Pass `crc=None` if there is no
+    earlier segment; the first record then defines the CRC. After `advance`, the attributes `start`, `kind`
+    and `body` describe the record that was read.
     """
 
     def __init__(self, data: bytes, crc: int | None, offset: int = 0) -> None:
@@ -169,7 +169,7 @@ class RecordReader:
         return True
 
     def _begin_chain(self, offset: int, kind: RecordKind, crc: int, body: bytes) -> None:
-        """Start the CRC chain, or check that the CRC record continues that of the earlier segment."""
+        """Start the CRC chain, or check that this CRC record continues the previous segment's chain."""
         if kind is not _CRC:
             raise BadRecord(offset, "the segment does not start with a CRC record")
         if body:
@@ -180,7 +180,7 @@ class RecordReader:
 
 
 def read_length(data: bytes, offset: int) -> int:
-    """Return the length field at this offset, 0 at the end of the records or of the file."""
+    """Return the length field at this offset, or 0 if the records or the file end there."""
     if offset + FIELD_BYTES <= len(data):
         field: int = _LENGTH.unpack_from(data, offset)[0]
         return field
@@ -199,7 +199,7 @@ def read_sizes(offset: int, field: int) -> tuple[int, int]:
 
 
 def read_head(data: bytes, start: int, size: int) -> tuple[RecordKind, int, int]:
-    """Return kind, CRC and data offset of the record of `size` bytes at `start`."""
+    """Return the kind, CRC and data offset of the `size`-byte record at `start`."""
     field = start - FIELD_BYTES
     try:
         if data[start] != _TAG_KIND or data[start + 2] != _TAG_CRC:

@@ -36,13 +36,13 @@ _CONF_CHANGE: Final = int(raft_pb2.EntryConfChange)
 _CONF_CHANGE_V2: Final = int(raft_pb2.EntryConfChangeV2)
 
 # At one election per millisecond, reaching this term takes nine thousand years. A larger value indicates
-# corruption, such as a member id read from a record whose kind is damaged.
+# corruption: for example, a damaged record kind can cause a member id to be read as a term.
 _TERM_MAX: Final = 1 << 48
 
 
 @dataclass(slots=True, frozen=True)
 class SnapshotRecord:
-    """WAL record of a snapshot that covers the entries up to `index`. The log can be opened at it.
+    """The WAL record of a snapshot that covers the entries up to `index`. Recovery can start from it.
 
     `conf_state` is an encoded ConfState.
     """
@@ -115,7 +115,7 @@ class SegmentScan:
 
 
 def scan_segments(files: Files, directory: Path, names: Sequence[SegmentName]) -> Iterator[SegmentScan]:
-    """Yield a scan of each segment. Finish each scan, because the next one continues its CRC chain."""
+    """Yield a scan of each segment. Finish each scan before the next, which continues its CRC chain."""
     crc: int | None = None
     for name in names:
         path = directory / str(name)
@@ -135,7 +135,7 @@ class Recovery:
         self._terms: list[int] = []
         self._snapshot = snapshot
         self._snapshot_found = False
-        self._term_at_snapshot = 0  # term of the entry at the snapshot's index, 0 without such an entry
+        self._term_at_snapshot = 0  # term of the entry at the snapshot's index, or 0 if there is none
         self._path: Path
         self._offset = 0
 
@@ -180,9 +180,9 @@ class Recovery:
                 f"entries up to {state.commit} were committed but the log ends at {self.last_index}",
             )
         if state is not None and self._terms and state.term < self._terms[-1]:
-            # A crash persisted the entries but not the hard state written with them. The member had entered
-            # the entries' term, and never saved a vote in it. The corrected hard state is written to the log,
-            # because a lower term after these entries would look like corruption.
+            # The member crashed after the entries reached the disk but before their hard state did. It had
+            # entered the entries' term, but never saved a vote in that term. The corrected hard state is
+            # written to the log, because a lower term after these entries would look like corruption.
             state = raft_pb2.HardState(term=self._terms[-1], vote=0, commit=state.commit)
             self.hard_state, self.hard_state_bytes = state, state.SerializeToString()
         return Recovered(self.metadata, state, self.encoded)
@@ -200,8 +200,8 @@ class Recovery:
 
     def _read_entry(self, body: bytes) -> None:
         kind, term, index, data_bytes = read_entry_head(body) or self._parse_entry(body)
-        # A hard state record with a damaged kind parses as an entry: its term becomes the type, its vote the
-        # term, and its commit the index.
+        # If its kind is damaged, a hard state record parses as an entry. Its term is then read as the entry
+        # type, its vote as the term, and its commit index as the index.
         if not index or not 0 < term <= _TERM_MAX:
             raise self._corrupt(f"not a raft entry: index {index}, term {term}")
         if not data_bytes and kind == _CONF_CHANGE:

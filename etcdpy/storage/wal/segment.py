@@ -25,7 +25,7 @@ _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 
 class SegmentName(NamedTuple):
-    """Name of a segment. Names sort in the order of writing."""
+    """The name of a segment. Names sort in the order in which the segments were written."""
 
     sequence: int
     first_index: int
@@ -41,7 +41,7 @@ def list_segments(files: Files, directory: Path) -> list[SegmentName]:
 
 
 def contiguous_end(names: Sequence[SegmentName]) -> Sequence[SegmentName]:
-    """Return the newest segments that have consecutive numbers."""
+    """Return the newest segments, going back as far as their sequence numbers have no gap."""
     start = len(names) - 1
     while start > 0 and names[start - 1].sequence + 1 == names[start].sequence:
         start -= 1
@@ -49,7 +49,7 @@ def contiguous_end(names: Sequence[SegmentName]) -> Sequence[SegmentName]:
 
 
 def select_segments(directory: Path, names: Sequence[SegmentName], index: int) -> Sequence[SegmentName]:
-    """Return the segments with all entries after `index`, from the last one that starts at or before it."""
+    """Return the segments to replay: the last one that starts at or before `index`, and all later ones."""
     if not names:
         raise MissingSegment(directory, "the directory contains no log")
     starts = [position for position, name in enumerate(names) if name.first_index <= index]

@@ -1,4 +1,4 @@
-"""Raft snapshot files `<term>-<index>.snap`: save, find the newest valid one, purge. Each has a CRC-32C.
+"""Save, load and purge Raft snapshot files. Each is named `<term>-<index>.snap` and has a CRC-32C.
 
 A file is written under a name that starts with `tmp`, then fsynced and renamed, so a `.snap` file is always
 complete. A snapshot is used only if the log has a record of it, which is written after the file. A damaged
@@ -96,7 +96,7 @@ class SnapshotFiles:
                 yield snapshot
 
     def purge(self, keep: int) -> None:
-        """Remove all but the newest `keep` files. 0 keeps all."""
+        """Remove all but the newest `keep` files. If `keep` is 0, remove nothing."""
         names = [name for name, _, _ in self._list()]
         for name in names[: max(len(names) - keep, 0)] if keep else ():
             self._files.remove(self.directory / name)
@@ -108,7 +108,7 @@ class SnapshotFiles:
                 self._files.remove(self.directory / name)
 
     def _list(self) -> list[tuple[str, int, int]]:
-        """Return name, term and index of the files, oldest first."""
+        """Return (name, term, index) for each snapshot file, oldest first."""
         matches = (_NAME.fullmatch(name) for name in self._files.list_directory(self.directory))
         return sorted((match[0], int(match[1], 16), int(match[2], 16)) for match in matches if match)
 

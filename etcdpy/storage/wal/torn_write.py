@@ -77,7 +77,7 @@ def _has_later_write(data: bytes, offset: int) -> bool:
 
 
 def _is_start_missing(data: bytes, offset: int) -> bool:
-    """Whether the first sector of a write is missing, given a length field of zero and data after it."""
+    """Whether a zero length field followed by data means that the first sector of a write is missing."""
     sector_end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
     if any(data[offset:sector_end]):
         return False
