@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 CONNECT_SECONDS = 2.0
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 HEAD_BYTES_MAX = 64 * 1024
-# Maximum idle connections per server: enough for a member's concurrent lease renewals at an etcd leader.
+# Maximum idle connections per server. Enough to forward concurrent lease renewals to an etcd leader.
 IDLE_CONNECTIONS_MAX = 1024
 # Idle connections beyond this number are closed after `IDLE_SECONDS` without use.
 IDLE_CONNECTIONS_MIN = 8
@@ -39,7 +39,7 @@ class HttpError(ConnectionError):
 
 
 class ClientResponse(NamedTuple):
-    """A complete response. The names of `headers` are in lower case."""
+    """A complete response. Header names are in lower case."""
 
     status: int
     headers: Mapping[str, str]
@@ -112,7 +112,7 @@ class HttpClient:
         return url in self._failed_urls
 
     def spare_connections(self, url: str) -> int:
-        """Return the number of idle connections to a URL, minus those that are being opened."""
+        """Return the number of idle connections to a URL, minus the number currently being opened."""
         return len(self._idle[url]) - self._dials[url]
 
     async def upload(
@@ -226,7 +226,7 @@ class HttpClient:
             else:
                 errors.clear()  # break a reference cycle through the tracebacks
                 return protocol
-        # Report "connection refused" first: it is more useful than an unsupported address family.
+        # Prefer "connection refused", which is more useful than an error about the address family.
         errors.sort(key=lambda error: not isinstance(error, ConnectionRefusedError))
         del errors[1:]
         raise errors.pop()
@@ -263,7 +263,7 @@ class _ClientConnection(FlowControl):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         self._opened.add(self)
-        # While a request waits for its response, only keepalive reveals that the server's machine is gone.
+        # While we wait for a response, only TCP keepalive can detect that the server's machine is gone.
         if (connection := transport.get_extra_info("socket")) is not None:
             with suppress(OSError):  # a Unix socket, or already closed
                 enable_keepalive(connection)
@@ -349,7 +349,7 @@ class _ClientConnection(FlowControl):
             self._complete(HttpError("the response is too large"))
 
     def _deliver(self) -> None:
-        """Pass the received bytes of a stream to its callback."""
+        """Pass the body bytes received so far to the stream's callback."""
         if self._on_bytes is not None and self._pieces:
             pieces, self._pieces = self._pieces, []
             self._on_bytes(pieces[0] if len(pieces) == 1 else b"".join(pieces))

@@ -34,7 +34,7 @@ class ServerConnection(FlowControl):
         self.limits = server.limits
         self._on_closed = on_closed
         self.transport: asyncio.Transport
-        self._parser: HttpRequestParser | None = None  # set only while connected (reference cycle)
+        self._parser: HttpRequestParser | None = None  # None unless connected, to avoid a cycle
         # State of the parser.
         self._rewriter = HeadRewriter()
         self._head = RequestHead(is_arriving=False)
@@ -52,7 +52,7 @@ class ServerConnection(FlowControl):
         self.checks_stalls = True
         self._is_half_closed = False
         self._is_reading = True
-        # Event loop timestamps: when the last request ended, an incomplete head began, and closing began.
+        # Event loop times at which the last request ended, an incomplete head began, and closing began.
         self._idle_since = self._received_at = self._server.loop.time()
         self._head_since: float | None = None
         self._closed_at: float | None = None
@@ -148,7 +148,7 @@ class ServerConnection(FlowControl):
                 self._reject(431)
 
     def _continue_after_upgrade(self) -> None:
-        """Resume parsing after a request head with an `Upgrade` header, at which the parser stops.
+        """Resume parsing after a request with an `Upgrade` header. The parser stops after such a head.
 
         Upgrade requests for protocols other than WebSocket (such as h2c, which curl sends) are handled as
         ordinary requests. A new parser reads their body.
@@ -205,7 +205,7 @@ class ServerConnection(FlowControl):
             self._reject(*error.args)
             return
         method, target = parser.get_method().decode(), self._head.target.decode("latin-1")
-        # Close after a request whose boundary a proxy may have parsed differently. HTTP/1.0 has no chunked
+        # Close the connection if a proxy may disagree about where this request ends. HTTP/1.0 has no chunked
         # encoding (RFC 9112, section 6.1).
         is_ambiguous = self._rewriter.has_mixed_line_ends or (
             version == "1.0" and "transfer-encoding" in headers
@@ -234,8 +234,7 @@ class ServerConnection(FlowControl):
     def on_message_complete(self) -> None:
         """Mark the request body as complete.
 
-        The call is ignored after a head with an `Upgrade` header, where the parser reports completion too
-        early.
+        After a head with an `Upgrade` header, the parser calls this too early, so that call is ignored.
         """
         request = self._receiving
         if request is None:
@@ -284,7 +283,7 @@ class ServerConnection(FlowControl):
             self._close()
 
     def _reject(self, status: int, complaint: str = "") -> None:
-        """Queue an error response after all earlier responses, then close. The texts match Go's server."""
+        """Send an error after all earlier responses, then close. The messages match those of Go's server."""
         if self._error_response:
             return
         text = f"{status} {PHRASES[status]}" + (f": {complaint}" if complaint else "")
@@ -321,7 +320,7 @@ class ServerConnection(FlowControl):
     def eof_received(self) -> bool:
         """Called by the event loop when the client has closed its side or the whole connection.
 
-        Over TCP, responses to earlier requests are still sent. TLS closes both directions together.
+        Over plain TCP, responses to earlier requests are still sent. TLS closes both directions together.
         """
         self._is_half_closed = True
         request = self.current
@@ -401,13 +400,13 @@ class ServerConnection(FlowControl):
         return self.transport.get_write_buffer_size()
 
     def is_stuck(self, now: float, seconds: float) -> bool:
-        """Return whether unsent bytes are buffered and none could be sent for `seconds`."""
+        """Return whether there is buffered output and none of it has been sent for `seconds`."""
         return now >= self._progress.stalled_since(self.unsent_bytes, now) + seconds
 
     def tick(self, now: float) -> None:
         """Enforce the timeouts. Called about once a second.
 
-        `now` is compared with deadlines, because `now - since` can round to just below a limit.
+        This compares `now` with `since + limit`, because `now - since` can round to just below the limit.
         """
         limits = self.limits
         if self.checks_stalls and self.is_stuck(now, limits.stall_seconds):

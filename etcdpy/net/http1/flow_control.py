@@ -1,4 +1,4 @@
-"""Flow control for writes: waits while a transport's buffer is full, and detects one that never drains."""
+"""Flow control for writes: waiting for a full write buffer to drain, and detecting a stalled transport."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class FlowControl(asyncio.Protocol):
 
 
 class WriteProgress:
-    """Tracks when a transport last sent something. The writer adds to `written_bytes`."""
+    """Tracks when a transport last sent data. The caller must add each write to `written_bytes`."""
 
     def __init__(self, now: float) -> None:
         self.written_bytes = self._sent_bytes = 0

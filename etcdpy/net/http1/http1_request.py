@@ -47,7 +47,7 @@ class Http1Request(Request):
         super().__init__(method, target, headers, body, connection.transport)
         self._connection = connection
         self.body_bytes_left = body.length or 0
-        """Bytes of the body that have not been parsed. Not positive for a chunked body."""
+        """The number of body bytes not yet parsed. Zero or negative for a chunked body."""
         self.discarded_bytes = 0
         """Bytes of the body that the handler did not read before it responded."""
         self.is_http10 = False
@@ -58,7 +58,7 @@ class Http1Request(Request):
         self.has_response = False
         """Whether the response is complete. The request body may still be arriving."""
         self.must_continue = headers.get("expect", "").lower() == "100-continue"
-        """Whether the client waits for "100 Continue" before it sends the body."""
+        """Whether the client is waiting for "100 Continue" before it sends the body."""
 
     def upgrade(self, headers: Mapping[str, str]) -> None:
         """Send a 101 response to switch protocols. Afterwards, read from `body` and send with `write_raw`."""

@@ -11,9 +11,9 @@ class HttpLimits:
     """
 
     head_bytes_max: int = 64 * 1024
-    """Maximum size of the request line and headers; more gets status 431. Auth tokens take a few KiB."""
+    """Maximum size of the request line and headers (status 431 if exceeded). Auth tokens take a few KiB."""
     head_seconds: float = 60.0
-    """Timeout from a request's first byte to the end of its headers, against slowloris attacks."""
+    """Timeout from a request's first byte to the end of its headers. Prevents slowloris attacks."""
     body_seconds: float = 60.0
     """Timeout for receiving a complete request body. Does not apply to streamed bodies."""
     idle_seconds: float = 300.0
@@ -27,14 +27,14 @@ class HttpLimits:
     buffered_bytes: int = 64 * 1024
     """Reading from the socket pauses when this many bytes are waiting for the parser or the handler."""
     discarded_bytes_max: int = 256 * 1024
-    """Maximum request body bytes discarded after the response. Beyond this, the connection is closed."""
+    """Maximum unread request bytes to discard after responding. Beyond this, the connection is closed."""
     stall_seconds: float = 60.0
     """A connection is closed if its client reads none of the pending response for this long."""
     unsent_bytes_max: int = 256 * 1024 * 1024
     """Limit on total unsent bytes. Above it, stalled connections are closed, largest buffer first."""
     closing_seconds: float = 2.0
-    """Delay before a connection is reset after its last response, if the client is still sending. A reset
-    could otherwise discard the response before the client has read it."""
+    """After the last response, wait this long before resetting the connection if the client is still sending.
+    An earlier reset could discard the response before the client has read it."""
     connections_max: int | None = None
     """Maximum number of connections, or None if the caller enforces a limit.
 

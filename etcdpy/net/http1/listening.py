@@ -90,7 +90,7 @@ def enable_keepalive(connection: Any) -> None:
 
 
 async def existing_addresses(host: str) -> list[str]:
-    """Return the addresses of `host` that are local to this machine, or `[host]` if none is.
+    """Return the addresses of `host` that are local to this machine, or `[host]` if there are none.
 
     In many containers `localhost` also resolves to ::1, which is not configured there, so binding all
     resolved addresses would fail.
@@ -110,7 +110,7 @@ async def existing_addresses(host: str) -> list[str]:
 
 
 def is_local(family: int, address: tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]) -> bool:
-    """Return whether `address` is local to this machine. Its port must be 0."""
+    """Return whether `address` is local to this machine. The port in `address` must be 0."""
     try:
         with socket.socket(family, socket.SOCK_STREAM) as probe:
             probe.bind(address)
@@ -127,7 +127,7 @@ async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
     """
     for listener in listeners:
         for bound in listener.sockets:
-            # uvloop ignores an error of listen() and drops the socket, so listen() is called here first.
+            # If listen() fails, uvloop silently drops the socket, so call listen() here first.
             with socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate:
                 duplicate.listen()
         await listener.start_serving()

@@ -112,7 +112,7 @@ class Body:
     # Methods called by the handler.
 
     async def read_some(self) -> bytes:
-        """Return the bytes received since the last call, waiting for at least one. Return b"" at the end.
+        """Wait for data, and return all bytes received since the last call. Return b"" at the end.
 
         Raises:
             BodyError: the body is malformed or incomplete.
@@ -217,9 +217,9 @@ class Request(ABC):
 
     @property
     def host(self) -> str:
-        """Requested host.
+        """The requested host.
 
-        A URL in the request line has precedence over the Host header (RFC 9112, section 3.2.2).
+        A URL in the request line takes precedence over the Host header (RFC 9112, section 3.2.2).
         """
         if self.target.startswith("/") or "://" not in self.target:
             return self.headers.get("host", "")
@@ -258,7 +258,7 @@ class Request(ABC):
     async def write_in_parts(self, parts: list[bytes]) -> None:
         """Like `write`, for one large piece split into parts. Yields to the event loop between parts."""
         for part in parts:
-            self.send(part)  # no drain yet: the limits on unread responses count only bytes already written
+            self.send(part)  # do not drain yet: the limits on unread data count only what has been written
             await asyncio.sleep(0)
         await self.drain()
 

@@ -1,4 +1,4 @@
-"""DNS lookups through the system resolver, arranged so that a hanging lookup does not delay other names.
+"""DNS lookups through the system resolver, arranged so that a hanging lookup does not delay other lookups.
 
 A lookup cannot be cancelled, so retries for one hanging name would soon exhaust the event loop's small thread
 pool. Instead, each name gets at most one thread of its own, and all callers share its result.

@@ -1,8 +1,8 @@
-"""Request heads (request line and headers): normalizes them for the parser, then collects and validates them.
+"""Normalize, collect and validate request heads (the request line and the headers).
 
-Go accepts heads that our parser rejects: with bare LF, or with raw UTF-8 in the target. The parser's lenient
-mode would also accept a bare LF in a chunked body, which allows request smuggling (CVE-2025-22871). Instead,
-the input is split wherever a request may end, and only the heads are rewritten.
+Go accepts two kinds of heads that our parser rejects: those with a bare LF, and those with raw UTF-8 in the
+target. The parser's lenient mode would also accept a bare LF in a chunked body, which allows request
+smuggling (CVE-2025-22871). So we split the input wherever a request may end, and rewrite only the heads.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class HeadRewriter:
         self._has_crlf = self._has_bare_lf = self.has_mixed_line_ends = False
 
     def take(self, piece: bytes, start: int) -> tuple[bytes, int]:
-        """Consume `piece` from `start` to the end of the request head, or of the piece if that comes first.
+        """Consume `piece` from `start` until the request head or the piece ends, whichever comes first.
 
         Return the normalized bytes and the position after the consumed input.
         """
@@ -103,7 +103,7 @@ class HeadRewriter:
 
 
 def possible_end_of_chunks(piece: bytes, start: int) -> int:
-    """Return the first position after `start` at which a chunked body may end, or the end of the piece."""
+    """Return the first position after `start` where a chunked body could end, or else `len(piece)`."""
     found = _CHUNKS_END.search(piece, start)
     return len(piece) if found is None else found.end()
 

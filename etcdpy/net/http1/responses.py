@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 JSON = "application/json"
 _NO_SNIFF = {"X-Content-Type-Options": "nosniff"}
-# Characters of a path that Go does not escape.
+# Characters that Go does not escape in a path.
 _PATH_CHARACTERS = "/$&+,:;=@~!*'()"
 
 
@@ -25,12 +25,12 @@ def error_response(status: int, text: str, headers: Mapping[str, str] | None = N
 
 
 def not_found() -> Response:
-    """Return the response to an unknown path."""
+    """Return the 404 response for an unknown path."""
     return error_response(404, "404 page not found")
 
 
 def method_not_allowed(allowed: str) -> Response:
-    """Return the response to a method that the path does not support."""
+    """Return the 405 response for a method that the path does not support."""
     return error_response(405, "Method Not Allowed", {"Allow": allowed})
 
 

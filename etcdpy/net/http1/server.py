@@ -42,11 +42,11 @@ class HttpServer:
         self._empty = asyncio.Event()
 
     def __call__(self, on_closed: Callable[[ServerConnection], None] = _do_nothing) -> ServerConnection:
-        """Return the protocol of a new connection. `on_closed` is called when the connection is closed."""
+        """Create the protocol object for a new connection. `on_closed` is called when it closes."""
         return ServerConnection(self, on_closed)
 
     def start(self, request: Request) -> asyncio.Task[None]:
-        """Start the handler of a request. Also used for HTTP/2 requests."""
+        """Run the handler for a request in a new task. Also used for HTTP/2 requests."""
         task = self.loop.create_task(run_handler(request, self.handler, self.report))
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)

@@ -41,7 +41,7 @@ class WebSocket:
         self._closed = asyncio.Event()
 
     def accept(self, protocols: tuple[str, ...]) -> bool:
-        """Complete the handshake, choosing the first of the client's subprotocols that is in `protocols`.
+        """Complete the handshake, choosing the first subprotocol offered that is also in `protocols`.
 
         Return False without sending anything if the request is not a valid handshake.
         """
@@ -90,7 +90,7 @@ class WebSocket:
                 return
 
     async def _receive(self) -> bytes | None:
-        """Return the next bytes, None if the client has disconnected or does not respond to a ping."""
+        """Return the next bytes, or None if the client has disconnected or does not answer a ping."""
         for _ in range(2):
             try:
                 async with asyncio.timeout(self._ping_seconds):

@@ -58,11 +58,11 @@ class Engine:
         self._streams = self.sender.streams
         self.received_at = now
         self.closed = False
-        """The connection has ended: write what `data_to_send` still returns, then close the transport."""
+        """Whether the connection has ended. If so, write any last `data_to_send` and close the transport."""
         self.fault: ConnectionFault | None = None
         """The error that ended the connection, or None if it is open or was ended by `close`."""
         self.has_more = False
-        """`receive_data` stopped at one of its limits. Call it again, with b"" if no data has arrived."""
+        """Whether `receive_data` stopped at a limit. If so, call it again, passing b"" if nothing is new."""
         self.is_draining = False
         """Whether a graceful shutdown has sent its second GOAWAY, so that new streams are refused."""
         self._unparsed = b""
@@ -244,7 +244,7 @@ class Engine:
             self.sender.write_control(frames.encode_ping(_KEEPALIVE_PING, ack=False))
 
     def _check_progress(self, now: float, unread_seconds: float) -> None:
-        """End the connection of a peer that keeps all its windows closed or does not read its socket."""
+        """Close the connection if the peer keeps all its windows closed or does not read its socket."""
         sender = self.sender
         queued, dequeued = sender.queued_bytes, sender.dequeued_bytes
         direct = sender.granted_bytes - sender.send_window - dequeued
@@ -341,7 +341,7 @@ class Engine:
     def _accepts(self, frame_type: int, stream_id: int, stream: Stream | None) -> bool:
         """Return whether the stream's state allows this frame type.
 
-        If not, ignore the frame, reset the stream or fail the connection, as `verdict_on` specifies.
+        Otherwise, `verdict_on` decides whether to ignore the frame, reset the stream or fail the connection.
         """
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"frame type {frame_type} on stream 0")
@@ -408,7 +408,7 @@ class Engine:
             self._handler.on_data(stream_id, data[start:end], False)
 
     def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
-        """Check the stream's receive window and replenish it if needed. Return False if it is exceeded."""
+        """Return False if the stream's receive window is exceeded. Otherwise replenish it if needed."""
         if stream.received_bytes > self.windows.stream_window:
             self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
             return False

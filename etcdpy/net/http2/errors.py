@@ -1,8 +1,8 @@
-"""Error codes and exceptions of HTTP/2 (RFC 9113 sections 5.4 and 7).
+"""HTTP/2 error codes and exceptions (RFC 9113 sections 5.4 and 7).
 
-A `StreamFault` ends one stream with RST_STREAM, a `ConnectionFault` ends the connection with GOAWAY. Both are
-caused by the peer; our own errors are assertions. Neither leaves the engine as an exception: `receive_data`
-turns them into frames and callbacks.
+A `StreamFault` ends one stream with RST_STREAM, and a `ConnectionFault` ends the connection with GOAWAY. Both
+are caused by the peer; our own bugs fail assertions instead. Neither exception escapes from the engine:
+`receive_data` turns them into frames and callbacks.
 """
 
 from enum import IntEnum

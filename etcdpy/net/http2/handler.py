@@ -33,7 +33,7 @@ class Handler(Protocol):
 
 
 class BoundHandler:
-    """The methods of a `Handler`, looked up once, because compiled code calls a protocol's methods slowly."""
+    """Caches the methods of a `Handler`, because calls through a Protocol are slow in compiled code."""
 
     def __init__(self, handler: Handler) -> None:
         self.on_headers: Callable[[int, RequestHeaders, bool], None] = handler.on_headers

@@ -5,7 +5,7 @@ from etcdpy.net.http2.limits import Limits
 
 
 class HeaderBlock:
-    """An incomplete header block. Its size, its number of frames and its duration are limited."""
+    """An incomplete header block, with limits on its size, its frame count and its time to arrive."""
 
     def __init__(self, limits: Limits, stream_id: int, ended: int, first: bytes, now: float) -> None:
         self._limits = limits

@@ -1,8 +1,8 @@
 """Header validation (RFC 9113 sections 8.2 and 8.3), request headers and pre-encoded response headers.
 
-A field is validated once, when it is decoded from an HPACK literal. The result is stored in the dynamic table
-as the `kind` in `Field`, which is (name, value, kind, size). Building a request from indexed fields therefore
-only needs to check their kinds.
+A field is validated once, when it is decoded from an HPACK literal. The result is the `kind` in the `Field`
+tuple (name, value, kind, size), which is stored in the dynamic table. Building a request from indexed fields
+therefore only needs to check their kinds.
 """
 
 import re
@@ -35,7 +35,7 @@ FIELD_OVERHEAD_BYTES: Final = 32
 _BAD_NAME: Final = re.compile(r"[\x00-\x20A-Z\x7f-\xff:]|^$")
 _NUMBER: Final = re.compile(r"[0-9]{1,18}")
 _TE: Final = -1
-"""The kind of the `te` header inside `make_field`. The header is valid only with the value "trailers"."""
+"""A temporary kind that `make_field` gives the `te` header, whose only valid value is "trailers"."""
 _KIND_BY_NAME: Final = {
     ":method": METHOD,
     ":scheme": SCHEME,
@@ -50,7 +50,7 @@ _KIND_BY_NAME: Final = {
     "keep-alive": INVALID,
     "transfer-encoding": INVALID,
     "upgrade": INVALID,
-    # Frequent names, listed here so that they need no check by `_BAD_NAME`.
+    # Common names, listed here so that they skip the `_BAD_NAME` check.
     "content-type": REGULAR,
     "user-agent": REGULAR,
     "authorization": REGULAR,
@@ -72,7 +72,7 @@ def make_field(name: str, value: str) -> Field:
             kind = INVALID
     elif kind == _TE:
         kind = REGULAR if value == "trailers" else INVALID
-    # Printable values without outer spaces are valid; only the others need the exact check.
+    # A printable value with no leading or trailing spaces is valid. Only other values need the full check.
     if (not value.isprintable() or value.strip() != value) and (
         value.strip(" \t") != value or "\0" in value or "\n" in value or "\r" in value
     ):
@@ -127,7 +127,7 @@ class RequestHeaders:
 
     @property
     def fields(self) -> tuple[tuple[str, str], ...]:
-        """All regular fields in the order sent. Names are in lower case, values latin-1."""
+        """All regular fields, in the order sent. Names are lower case, and values are decoded as latin-1."""
         if self.extra_field is None:
             return self._fields
         return (*self._fields[: self._position], self.extra_field, *self._fields[self._position :])
@@ -136,7 +136,7 @@ class RequestHeaders:
         return f"RequestHeaders({self.method} {self.scheme}://{self.authority}{self.path} {self.fields})"
 
     def get(self, name: str) -> str | None:
-        """Return the first value of `name`."""
+        """Return the first value of the header `name`, or None if it is absent."""
         for field_name, value in self.fields:
             if field_name == name:
                 return value
@@ -148,7 +148,7 @@ def _malformed(reason: str) -> StreamFault:
 
 
 def _parse_length(length: int | None, field: Field) -> int:
-    """Parse a `content-length` field. `length` is the value of an earlier one, which must match."""
+    """Parse a `content-length` field. It must equal `length` if an earlier field has set that."""
     value = int(field[1])
     if length is not None and length != value:
         raise _malformed("conflicting content-length headers")
@@ -222,7 +222,7 @@ def build_trailers(fields: Iterable[Field]) -> tuple[tuple[str, str], ...]:
 
 
 class PreparedHeaders:
-    """A header list encoded without the dynamic table: the same bytes for all streams and connections."""
+    """A header list encoded without the dynamic table, so that any stream or connection can reuse it."""
 
     __slots__ = ("block", "end_prefix", "prefix", "size")
 

@@ -100,14 +100,14 @@ _BYTES_DEFAULT: Final = 4096
 _INTEGER_BYTES_MAX: Final = 5
 """Maximum continuation bytes in an HPACK integer. 35 bits is more than any valid length or size needs."""
 LITERAL_OCTETS_MAX: Final = 32
-"""Maximum length of the name, and of the encoded value, of a literal in `Decoder.split_literal`."""
+"""Maximum length of a literal's name, and of its encoded value, that `Decoder.split_literal` accepts."""
 _EVICTED_MAX: Final = 1 + (2 * LITERAL_OCTETS_MAX * 8 // 5) // FIELD_OVERHEAD_BYTES
-"""Maximum table entries evicted by one literal whose name and value are within `LITERAL_OCTETS_MAX`."""
+"""Maximum number of table entries that one literal can evict, if it is within `LITERAL_OCTETS_MAX`."""
 
 _SIZE_UPDATES_MAX: Final = 8
 """Maximum table size updates at the start of a block. An encoder needs at most two (section 4.2)."""
 _BOMB_FACTOR: Final = 4
-"""A literal after `_BOMB_FACTOR * fields_max` fields counts as an HPACK bomb and closes the connection."""
+"""A literal past `_BOMB_FACTOR * fields_max` fields is treated as an HPACK bomb, a connection error."""
 
 
 def _fault(reason: str) -> ConnectionFault:
@@ -185,7 +185,7 @@ class Decoder:
         return self._bytes
 
     def settings_acknowledged(self) -> None:
-        """Apply our SETTINGS_HEADER_TABLE_SIZE, which the peer has now received (section 4.2)."""
+        """Apply our SETTINGS_HEADER_TABLE_SIZE, now that the peer has acknowledged it (section 4.2)."""
         self._bytes_allowed = self._bytes_announced
         self._must_shrink = self._bytes_max > self._bytes_allowed
 
@@ -292,17 +292,17 @@ class Decoder:
         count = len(fields)
         if count > self._fields_max:
             return False
-        # Upper bound per field: it either fits in the table, or is a literal with at least 5 bits per byte.
+        # Bound each field's size: it fits in the table, or is a literal of at least 5 bits per character.
         largest = max(self._bytes_announced, _BYTES_DEFAULT, 2 * block_bytes + FIELD_OVERHEAD_BYTES)
         if count * largest <= self._list_bytes_max:
             return True
         return sum(field[3] for field in fields) <= self._list_bytes_max
 
     def _decode_literal(self, block: bytes, position: int, octet: int) -> tuple[Field, int]:
-        """Decode a literal (section 6.2). Insert it into the table if it has incremental indexing.
+        """Decode a literal (section 6.2), and insert it into the table if it uses incremental indexing.
 
-        The first bits of `octet` are 01 with incremental indexing, 0000 without it, and 0001 if the literal
-        must never be indexed.
+        `octet` starts with the bits 01 for incremental indexing, 0000 for no indexing, and 0001 for a literal
+        that must never be indexed.
         """
         if octet & 0x40:
             prefix = 0x3F
@@ -370,7 +370,7 @@ class Decoder:
 def _encode_integer(value: int, prefix: int, pattern: int) -> bytes:
     """Encode an integer (section 5.1).
 
-    `prefix` is the mask of the prefix bits, `pattern` the bits before them.
+    `prefix` is the mask of the prefix bits, and `pattern` holds the bits that precede them.
     """
     if value < prefix:
         return bytes((pattern | value,))
@@ -384,7 +384,7 @@ def _encode_integer(value: int, prefix: int, pattern: int) -> bytes:
 
 
 def _encode_string(text: str) -> bytes:
-    """Encode a string literal, with the Huffman code if that is shorter."""
+    """Encode a string literal, using Huffman coding if that makes it shorter."""
     packed = huffman.encode(text)
     if len(packed) < len(text):
         return _encode_integer(len(packed), 0x7F, 0x80) + packed
@@ -491,7 +491,7 @@ def _encode_literal(pattern: int, name_index: int, name: str, value: str) -> byt
 
 
 def encode_static(fields: Iterable[tuple[str, str]]) -> bytes:
-    """Encode a block without the dynamic table: static entries, and literals without indexing."""
+    """Encode a block without the dynamic table, using only static entries and non-indexed literals."""
     pieces: list[bytes] = []
     for name, value in fields:
         index = _STATIC_INDEX.get((name, value))

@@ -17,7 +17,7 @@ _EOS: Final = 256
 _CACHED_BYTES_MAX: Final = 128
 _CACHED_COUNT_MAX: Final = 4096
 
-# The symbols of each code length, in the order of the appendix's codes.
+# The symbols for each code length, sorted by their codes in appendix B.
 _SYMBOLS_BY_LENGTH: Final[dict[int, list[int]]] = {
     5: [48, 49, 50, 97, 99, 101, 105, 111, 115, 116],
     6: [32, 37, 45, 46, 47, *range(51, 58), 61, 65, 95, 98, 100, 102, 103, 104, 108, 109, 110, 112, 114, 117],
@@ -182,7 +182,7 @@ def decode(data: bytes) -> str:
 
 
 def encode(text: str) -> bytes:
-    """Huffman-encode a string, padding the last byte with one bits."""
+    """Huffman-encode a string, padding the last byte with 1-bits."""
     if len(text) <= _CACHED_BYTES_MAX:
         return _encode_cached(text)
     return _encode(text)

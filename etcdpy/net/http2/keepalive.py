@@ -25,7 +25,8 @@ class PingPolicy:
     def allows(self, now: float, *, has_sent: bool, has_streams: bool) -> bool:
         """Count one PING and return whether it is within the limits.
 
-        `has_sent`: HEADERS or DATA were sent since the last PING. `has_streams`: requests are running.
+        `has_sent` is true if we sent HEADERS or DATA since the last PING. `has_streams` is true if any
+        requests are running.
         """
         elapsed = now - self._last_at
         self._last_at = now
@@ -61,7 +62,7 @@ class Keepalive:
         return True
 
     def has_timed_out(self, now: float, received_at: float) -> bool:
-        """Return whether the peer has stayed silent past the timeout after a keepalive PING."""
+        """Return whether a keepalive PING has timed out without any data arriving from the peer."""
         if self._pinged_at is None or received_at >= self._pinged_at:
             return False
         return now >= self._pinged_at + self._timeout_seconds

@@ -13,7 +13,7 @@ class Limits:
 
     # Requests.
     streams_max: int = 10_000
-    """Maximum open streams (SETTINGS_MAX_CONCURRENT_STREAMS); more are refused. Each costs about 1 KiB."""
+    """Maximum open streams (SETTINGS_MAX_CONCURRENT_STREAMS). Each takes about 1 KiB of memory."""
     header_list_bytes_max: int = 64 * 1024
     """Maximum decoded size of a header list (SETTINGS_MAX_HEADER_LIST_SIZE). Tokens take a few KiB."""
     header_fields_max: int = 256
@@ -21,9 +21,9 @@ class Limits:
     header_block_bytes_max: int = 64 * 1024
     """Maximum compressed size of a header block, which is buffered until END_HEADERS arrives."""
     continuation_frames_max: int = 16
-    """Maximum CONTINUATION frames per header block. Five full frames carry 64 KiB; many more are a flood."""
+    """Maximum CONTINUATION frames per header block, to stop floods. Five full frames hold 64 KiB."""
     header_table_bytes: int = 4096
-    """Size of the decoder's dynamic table (SETTINGS_HEADER_TABLE_SIZE); the default of RFC 7541."""
+    """Size of the decoder's dynamic table (SETTINGS_HEADER_TABLE_SIZE). This is RFC 7541's default."""
     encoder_table_bytes_max: int = 4096
     """Maximum size of the encoder's dynamic table, even if the peer allows more."""
 
@@ -31,9 +31,9 @@ class Limits:
     frame_bytes_max: int = 16_384
     """Largest accepted frame (SETTINGS_MAX_FRAME_SIZE). This also bounds the buffer for a partial frame."""
     connection_window_bytes: int = 16 * 1024 * 1024
-    """Receive window of the connection. It allows 1.3 Gbit/s at a round trip of 100 ms."""
+    """The connection's receive window. It allows 1.3 Gbit/s with a round-trip time of 100 ms."""
     stream_window_bytes: int = 4 * 1024 * 1024
-    """Maximum bytes that may arrive on a stream after `pause_reading`; more is a stream error."""
+    """Maximum bytes that may arrive on a stream after `pause_reading`. Exceeding it is a stream error."""
     first_window_bytes: int = 4 * 1024 * 1024
     """Initial receive window of a stream (SETTINGS_INITIAL_WINDOW_SIZE), capped at `stream_window_bytes`.
 
@@ -42,13 +42,13 @@ class Limits:
 
     # Sending.
     write_bytes: int = 256 * 1024
-    """Maximum queued DATA bytes per `data_to_send`. It trades fewer writes against fairness."""
+    """Maximum queued DATA bytes per `data_to_send`. A larger value means fewer writes but less fairness."""
     writable_bytes: int = 64 * 1024
     """`on_writable` is called when a stream's send queue drains back down to this size."""
     control_bytes_max: int = 1024 * 1024
     """Maximum bytes of control frames, such as acknowledgements, buffered while the transport is paused.
 
-    Above this limit the connection is closed, because the peer triggers replies without reading them.
+    Above this limit the connection is closed, because the peer keeps triggering replies that it never reads.
     """
     stall_bytes_min: int = 1024 * 1024
     """Stall detection starts at this many queued bytes. An idle watcher may keep its window shut for days."""
@@ -70,7 +70,7 @@ class Limits:
     # Flood protection: each token bucket has a burst size and a refill rate per second.
     peer_resets_burst: int = 1000
     peer_resets_per_second: float = 100.0
-    """Rate limit on RST_STREAM shortly after a request, before its response (rapid reset, CVE-2023-44487).
+    """Rate limit on streams that the peer resets right after opening them (rapid reset, CVE-2023-44487).
 
     The burst is large because a thousand callers may legitimately cancel at the same moment.
     """
@@ -85,7 +85,7 @@ class Limits:
     """Rate limit on SETTINGS frames. Each costs an acknowledgement and a loop over all streams."""
     ping_burst: int = 100
     ping_per_second: float = 1.0
-    """Rate limit on PINGs with no response sent in between. Applies even if `ping_interval_seconds` is 0."""
+    """Rate limit on PINGs while we send no responses. It applies even if `ping_interval_seconds` is 0."""
     empty_frames_burst: int = 500
     empty_frames_per_second: float = 50.0
     """Rate limit on no-op frames, such as PRIORITY, unknown types and empty DATA without END_STREAM."""

@@ -8,7 +8,7 @@ from etcdpy.net.http2.stream_states import StreamState
 
 
 class ReceiveWindows:
-    """Replenishes the receive windows with WINDOW_UPDATE, for the connection and for unpaused streams."""
+    """Sends WINDOW_UPDATE to replenish the receive windows of the connection and of unpaused streams."""
 
     def __init__(self, limits: Limits, sender: Sender) -> None:
         self._sender = sender
@@ -19,7 +19,7 @@ class ReceiveWindows:
         self.first_window = min(limits.first_window_bytes, limits.stream_window_bytes)
         """The initial receive window of each stream."""
         self.stream_window_step = max(1, self.first_window // 4)
-        # Always tolerate the default window: the peer may use it until it has acknowledged our SETTINGS.
+        # Always allow the default window size, which the peer may use until it acknowledges our SETTINGS.
         self.stream_window = max(limits.stream_window_bytes, frames.WINDOW_DEFAULT)
 
     def pause_reading(self, stream_id: int) -> None:

@@ -33,8 +33,8 @@ class Template:
     Attributes:
         fields: the shared fields.
         name: the name of the field that differs.
-        index: its position among all fields.
-        position: its position among the regular fields.
+        index: that field's position among all fields.
+        position: that field's position among the regular fields.
     """
 
     __slots__ = ("fields", "headers", "index", "name", "position")
@@ -65,7 +65,7 @@ class RequestCache:
     def find_similar(self, block: bytes) -> RequestHeaders | None:
         """Return the headers of a block that differs from a cached request by one literal, or None.
 
-        After None, no state has changed and the caller must decode the block.
+        If the result is None, no state has changed and the caller must decode the block.
         """
         if len(block) > BLOCK_BYTES_MAX:
             return None
@@ -82,7 +82,7 @@ class RequestCache:
         return None if field is None else template.headers.with_field(template.position, field)
 
     def _find_indexed(self, fields: list[Any]) -> RequestHeaders | None:
-        """Match a block without literals, in which the varying field is also sent as an index."""
+        """Match a block that has no literals, because even the field that varies was sent as an index."""
         if self._latest is None or self._latest.index >= len(fields):
             return None
         index = self._latest.index

@@ -64,8 +64,8 @@ class ChunkedParts:
         return b"".join(self.parts[start : self._position])
 
 
-# A reset of a stream older than this counts as a client timeout, not as a rapid reset. `Limits.streams_max`
-# bounds the rate of such late resets.
+# If a stream is older than this when it is reset, that counts as a client timeout and not as a rapid reset.
+# `Limits.streams_max` bounds the rate of such late resets.
 RAPID_RESET_S: Final = 0.25
 
 
@@ -100,7 +100,7 @@ class Stream:
         self.content_bytes_left = content_bytes_left
         """Bytes still expected according to `content-length`; None without that header."""
         self.received_bytes = 0
-        """DATA bytes, including padding, since the last WINDOW_UPDATE. Negative after `expect`."""
+        """DATA bytes (with padding) received since the last WINDOW_UPDATE. Negative after `expect`."""
         self.is_paused = False
         """Whether WINDOW_UPDATE frames are withheld until `ReceiveWindows.resume_reading`."""
         self.has_sent_headers = False
@@ -116,11 +116,11 @@ class Stream:
         self.is_response_complete = False
         """Whether the response has been queued completely, so that only `queue` and `trailers` remain."""
         self.trailers: PreparedHeaders | HeaderList | None = None
-        """Trailers to send after `queue`. Not encoded yet: HPACK blocks must go out in order."""
+        """Trailers to send after `queue`. They are encoded late, as HPACK blocks must be sent in order."""
         self.is_ready = False
         """Whether the stream is in `Sender._ready`."""
         self.is_choked = False
-        """Whether the queue has exceeded `Limits.writable_bytes` and `on_writable` is still due."""
+        """Whether the queue exceeded `Limits.writable_bytes` and `on_writable` has not been called since."""
 
     def is_reset_wasteful(self, now: float) -> bool:
         """Return whether a reset by the peer counts towards the rapid-reset limit.
@@ -160,7 +160,7 @@ class Sender:
         self.peer_window_initial = frames.WINDOW_DEFAULT
         self._peer_frame_bytes_max = frames.FRAME_BYTES_DEFAULT
         self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
-        """Largest DATA frame of the fast path; -1 while a table size update must precede the next headers."""
+        """Maximum DATA size for the fast path, or -1 while an HPACK table size update is pending."""
         self.has_sent_since_ping = False
         """Whether HEADERS or DATA were sent since the peer's last PING."""
         self.is_paused = False
@@ -168,7 +168,7 @@ class Sender:
     # The state of the connection.
 
     def pending_bytes(self, stream_id: int) -> int:
-        """Return the queued bytes of one stream, 0 if it is closed."""
+        """Return the number of bytes queued on a stream, or 0 if the stream is closed."""
         stream = self.streams.get(stream_id)
         return 0 if stream is None else stream.queued_bytes
 
@@ -190,7 +190,7 @@ class Sender:
         return not self.is_paused and self.send_window > 0 and not self._ready
 
     def has_reader(self) -> bool:
-        """Return whether some stream is open for sending but has nothing queued, like an idle watch."""
+        """Return whether some stream could send data but has nothing queued, such as an idle watch."""
         return (
             not self.is_paused
             and self.send_window > 0
@@ -376,7 +376,7 @@ class Sender:
         self.write_control(frames.SETTINGS_ACK)
 
     def _apply_setting(self, name: int, value: int) -> None:
-        """Apply a setting of section 6.5.2; unknown settings are ignored."""
+        """Apply one setting (section 6.5.2). Unknown settings are ignored."""
         if name == frames.SETTING_HEADER_TABLE_SIZE:
             self._encoder.limit_table(value)
         elif name == frames.SETTING_MAX_FRAME_SIZE:
@@ -404,7 +404,7 @@ class Sender:
         self.control_bytes += len(frame)
 
     def _write_headers(self, stream_id: int, headers: PreparedHeaders | HeaderList, end_stream: bool) -> None:
-        """Write HEADERS, and CONTINUATION if the block is longer than the peer's frames (section 4.3)."""
+        """Write HEADERS, plus CONTINUATION if the block exceeds the peer's frame size (section 4.3)."""
         self.has_sent_since_ping = True
         if isinstance(headers, PreparedHeaders):
             if self._fast_bytes_max > 0:

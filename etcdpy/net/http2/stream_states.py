@@ -1,9 +1,9 @@
 """Stream states (RFC 9113 section 5.1) as a table: which frame may arrive in which state.
 
 The engine keeps a `Stream` only while a stream is OPEN or HALF_CLOSED_REMOTE, and checks these two states
-itself on the fast path. All other cases are looked up here. Half-closed (local) does not occur: a response
-that is complete before its request resets the stream with NO_ERROR (section 8.1), as gRPC servers do. The
-reserved states do not occur either, because the engine never pushes and clients cannot.
+itself on the fast path. All other cases are looked up here. Half-closed (local) does not occur: if a response
+ends before its request, we reset the stream with NO_ERROR (section 8.1), as gRPC servers do. The reserved
+states do not occur either, because the engine never pushes and clients are not allowed to.
 """
 
 from enum import IntEnum
@@ -12,7 +12,7 @@ from typing import Final
 from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, WINDOW_UPDATE
 
 _SKIPPED_RANGES_MAX: Final = 64
-"""Maximum ranges of skipped stream IDs to track. Untracked skipped IDs get a less precise error code."""
+"""Maximum number of skipped stream ID ranges to track. IDs in other ranges get a less precise error code."""
 
 
 class StreamState(IntEnum):
@@ -63,7 +63,7 @@ class StreamHistory:
     """Records recently reset streams and which side reset them, and the stream IDs that the peer skipped.
 
     The history lets the engine tolerate frames that were in flight during a reset. It keeps two generations
-    of at most `GENERATION_SIZE` streams each; when the younger one is full, it replaces the older one.
+    of at most `GENERATION_SIZE` streams each. When the younger generation is full, it replaces the older.
     Streams that are no longer recorded count as CLOSED.
     """
 

@@ -3,7 +3,7 @@
 Python cannot replace OpenSSL's verification. However, OpenSSL applies few checks to a certificate that is
 explicitly trusted for a purpose, and none to the CAs above it. The anchor is normally the leaf's issuer,
 stripped of its extensions, which we have already enforced. OpenSSL then verifies the leaf's signature again,
-and all leaves of a CA share one SSL context. An unusual leaf is its own anchor.
+and all leaves of a CA share one SSL context. If OpenSSL might reject a leaf, the leaf itself is the anchor.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ONLY_CA_TRUE = (der.EXTENSIONS, bytes.fromhex("300e300c0603551d13040530030101ff
 
 @functools.lru_cache(maxsize=256)  # the same clients reconnect often
 def choose_anchor(path: CertificatePath, usage: Usage) -> der.Certificate:
-    """Return the leaf's issuer, or the leaf itself if OpenSSL might reject it with the issuer as anchor."""
+    """Return the leaf's issuer as the anchor, or the leaf itself if OpenSSL might otherwise reject it."""
     try:
         return _as_plain_ca(path[1]) if len(path) > 1 and _is_usual(path[0], path[1], usage) else path[0]
     except ValueError:
@@ -33,7 +33,7 @@ def choose_anchor(path: CertificatePath, usage: Usage) -> der.Certificate:
 
 
 def anchor_pem(anchor: der.Certificate, usage: Usage, *, is_trusted: bool) -> bytes:
-    """Return `anchor` as PEM, with OpenSSL trust settings that trust or reject it for `usage`."""
+    """Return `anchor` as PEM, with OpenSSL trust settings that mark it as trusted or rejected for `usage`."""
     uses = der.encode_element(der.OID, usage.value)
     marks = der.encode_element(der.SEQUENCE if is_trusted else _REJECTED_USES, uses)
     return encode_pem("TRUSTED CERTIFICATE", anchor.data + der.encode_element(der.SEQUENCE, marks))
@@ -67,7 +67,7 @@ def _is_usual(leaf: der.Certificate, issuer: der.Certificate, usage: Usage) -> b
 
 
 def _names_its_issuer(leaf: der.Certificate, issuer: der.Certificate) -> bool:
-    """Return whether the issuer serial number in the leaf's authority key identifier, if any, matches.
+    """Return False if the leaf's authority key identifier has a serial number other than `issuer`'s.
 
     After a CA is renewed, its leaves may still refer to the old CA certificate.
     """

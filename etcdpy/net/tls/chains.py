@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import datetime
     from collections.abc import Iterable, Iterator, Sequence
 
-# Maximum number of issuers tried per chain. Each costs a signature check; a legitimate chain needs few.
+# Maximum number of issuers tried per chain. Each costs a signature check, and real chains need only a few.
 CANDIDATES_MAX = 32
 
 # A leaf certificate followed by its chain of issuers. The last certificate is trusted.
@@ -82,7 +82,7 @@ def find_tolerable_path(
 def complete_chain(
     own: der.Certificate, trusted: Sequence[der.Certificate], now: datetime.datetime
 ) -> CertificatePath:
-    """Return the certificate `own`, followed by those of its intermediate CAs that are in `trusted`."""
+    """Return our certificate `own`, followed by any of its intermediate CAs that are in `trusted`."""
     usable = [one for one in trusted if one.subject != one.issuer and one.not_before <= now <= one.not_after]
     chain: CertificatePath = (own,)
     while longer := next(_Search((), usable).extend(chain), None):
@@ -114,7 +114,7 @@ def check_validity(certificates: Iterable[der.Certificate], now: datetime.dateti
 
 
 def extended_key_usages(certificate: der.Certificate) -> list[bytes]:
-    """Return the OIDs of the extended key usages; an empty list allows all. Raises `ValueError`."""
+    """Return the extended key usage OIDs. An empty list allows every usage. Raises `ValueError`."""
     return [oid for _, oid in certificate.sequence(der.EXTENDED_KEY_USAGE)]
 
 

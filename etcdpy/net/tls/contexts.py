@@ -51,7 +51,7 @@ class Observer:
         """Called after changed certificate files have been loaded."""
 
     def reload_failed(self, error: str) -> None:
-        """Called when reloading the files fails, unless the previous attempt failed with the same error."""
+        """Called when a reload fails, unless the previous attempt failed with the same error."""
 
     def tolerated(self, flaw: str) -> None:
         """Called once for each tolerated flaw of a file or certificate."""
@@ -149,7 +149,7 @@ class ReloadingContext(ssl.SSLContext):
 
 
 class _Generation:
-    """The SSL contexts for one version of the files. OpenSSL cannot remove trusted CAs from a context.
+    """The SSL contexts for one version of the files. A reload needs new ones: OpenSSL cannot remove CAs.
 
     Attributes:
         first: the context in which handshakes start.
@@ -184,7 +184,7 @@ class _Generation:
             # after switching to an anchor context, which lacks those CAs.
             chain = complete_chain(self._pair.certificates[0], trusted, now())
             self._pair = replace(self._pair, certificates=chain)
-        # A private API, present since Python 3.8. Without it, OpenSSL's rules apply on top of ours.
+        # A private API, present since Python 3.8. Without it, a chain must also pass OpenSSL's rules.
         self.first._msg_callback = _on_message  # type: ignore[attr-defined]
 
     def anchored(self, anchor: der.Certificate, *, is_trusted: bool) -> ssl.SSLContext:
@@ -225,7 +225,7 @@ class Connection(ssl.SSLObject):
     """A TLS connection that verifies the remote end in its handshake. Rejections raise `ssl.SSLError`."""
 
     def attach(self, owner: ReloadingContext, generation: _Generation, remote: str, host: str) -> None:
-        """Initialize the connection. This replaces `__init__`, which `SSLObject` does not allow."""
+        """Initialize the connection. This takes the place of `__init__`, which `SSLObject` forbids."""
         self._owner = owner
         self._generation = generation
         self._remote = remote
@@ -285,7 +285,7 @@ class Connection(ssl.SSLObject):
         try:
             self.context = generation.anchored(anchor, is_trusted=not self._identity_refusal)
         except OSError:
-            pass  # possibly out of file descriptors; OpenSSL's rules then apply on top of ours
+            pass  # possibly out of file descriptors; the chain must then also pass OpenSSL's rules
 
     def _finish(self) -> None:
         """Raise `BadCertificate` unless the verifier accepts the certificate that the handshake used."""

@@ -67,7 +67,7 @@ class Certificate:
     alternative_names: tuple[Element, ...] = field(compare=False)
 
     def extension(self, oid: bytes) -> bytes | None:
-        """Return the value of an extension, None if the certificate does not have it."""
+        """Return the value of an extension, or None if the certificate does not have it."""
         return next((one.value for one in self.extensions if one.oid == oid), None)
 
     def sequence(self, oid: bytes) -> list[Element]:

@@ -68,14 +68,14 @@ def refuse_flaw(flaw: str) -> None:
 
 
 def read_certificates(source: Source, warn: Warn = lambda text: None) -> tuple[der.Certificate, ...]:
-    """Return the certificates in a file (at least one), calling `warn` for each tolerated flaw."""
+    """Return the certificates in a file, which must have at least one. Call `warn` for tolerated flaws."""
     return _certificates(_PemFile(source, "certificate", warn))
 
 
 def read_authorities(
     source: Source, warn: Warn = lambda text: None, use: bytes | None = None
 ) -> tuple[der.Certificate, ...]:
-    """Return the certificates in a CA file (at least one).
+    """Return the certificates in a CA file, which must contain at least one.
 
     Args:
         use: the OID of an extended key usage. CAs whose OpenSSL trust settings allow only other purposes are
@@ -266,7 +266,7 @@ def _private_key(file: _PemFile) -> tuple[str, bytes]:
 
 
 def _has_key(certificate: der.Certificate, key: object) -> bool | None:
-    """Return whether `key` is the certificate's public key, or None if that key cannot be parsed."""
+    """Return whether `key` is the certificate's public key, or None if the latter cannot be parsed."""
     try:
         return serialization.load_der_public_key(certificate.public_key) == key
     except (ValueError, UnsupportedAlgorithm):
@@ -274,7 +274,7 @@ def _has_key(certificate: der.Certificate, key: object) -> bool | None:
 
 
 def _matches_in_openssl(pair: KeyPair, key_file: _PemFile) -> bool:
-    """Return whether the key belongs to the first certificate. Raises `BadTls` if OpenSSL cannot parse it."""
+    """Return whether the key matches the first certificate. Raises `BadTls` if OpenSSL cannot parse it."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_ciphers("@SECLEVEL=0:ALL")
     try:
@@ -305,7 +305,7 @@ def _why_damaged(file: _PemFile, block: _Block) -> tuple[str, str]:
 
 
 def _why_missing(file: _PemFile, wanted: str) -> tuple[str, str]:
-    """Return the cause and the remedy for a file without a block of the wanted kind."""
+    """Explain why a file has no PEM block of the wanted kind. Return the cause and the remedy."""
     labels = sorted({block.label for block in file.blocks})
     if not labels:
         return _why_not_pem(file, wanted)

@@ -1,4 +1,4 @@
-"""Detects chain flaws that etcd rejects but that we tolerate with a warning, except in strict mode.
+"""Detects chain flaws that etcd rejects. We accept them with a warning, unless strict mode is on.
 
 A chain with such a flaw still has valid signatures from a trusted CA and satisfies all time, usage and name
 constraints, so it allows no impersonation. `verifier` handles two more flaws, which concern host names.

@@ -1,4 +1,4 @@
-"""Matches host names as Go does: case folding is ASCII-only, and a wildcard is the entire first label."""
+"""Matches host names as Go does: only ASCII case is ignored, and a wildcard must be the whole first label."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def lower_ascii(text: str) -> str:
 
 
 def matches_host(pattern: str, host: str) -> bool:
-    """Return whether a name in a certificate matches `host`. Malformed names match only literally."""
+    """Return whether a name in a certificate matches `host`. A malformed name needs an exact match."""
     pattern, host = lower_ascii(pattern), lower_ascii(host)
     name = host.removesuffix(".")
     if _HOST.fullmatch(name) and _HOST.fullmatch(pattern.removeprefix("*.")):

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 COMMON_NAME_OID = b"\x55\x04\x03"
 # Matches a complete PEM block, unless it is a revocation list with a label other than "X509 CRL".
 _PEM_BLOCK = re.compile(rb"-----BEGIN (X509 CRL|(?![^-]*CRL)[^-]+)-----[^-]*-----END \1-----")
-# Matches leftovers in a CRL file: a stray PEM marker, or DER data, which always contains an OID tag.
+# Matches data in a CRL file that was not parsed: a stray PEM marker, or DER (which always has an OID tag).
 _UNREAD_LIST = re.compile(rb"--(?:BEGIN|END) |\x06")
 
 # A distinguished name normalized for comparison: string types, ASCII case and repeated spaces are ignored.
@@ -37,7 +37,7 @@ NameKey = tuple[tuple[bytes, str], ...]
 
 
 def common_name(certificate: bytes) -> str:
-    """Return the last common name of a DER certificate, an empty string if it has none."""
+    """Return the last common name in a DER certificate, or an empty string if there is none."""
     names = [value for oid, value in decode(certificate).subject if oid == COMMON_NAME_OID]
     try:
         return der.decode_text(names[-1]) if names else ""
@@ -74,7 +74,7 @@ def has_name(certificate: bytes, wanted: str) -> bool:
 
 
 def _address_text(value: bytes | str) -> str:
-    """Return the shortest form of an address. As in Go, `::ffff:a.b.c.d` is `a.b.c.d`."""
+    """Return the shortest form of an address. As in Go, `::ffff:a.b.c.d` becomes `a.b.c.d`."""
     address = ipaddress.ip_address(value)
     return str(getattr(address, "ipv4_mapped", None) or address)
 
@@ -91,9 +91,9 @@ def is_address(host: str) -> bool:
 class RevocationLists:
     """The certificate revocation lists in one file, which is reloaded when it changes.
 
-    As in etcd, each certificate that a client sends is looked up by serial number. Its issuers in the CA file
-    are looked up too. The verified path is not sufficient for this, because it stops at the first trusted
-    certificate.
+    As in etcd, each certificate that a client sends is looked up by serial number. All of its issuers in the
+    CA file are looked up too. Checking only the verified path would miss some, because that path stops at the
+    first trusted certificate.
 
     The constructor raises `BadCertificate` if the file is unusable.
     """
@@ -155,7 +155,7 @@ def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
     serials: dict[NameKey, set[int]] = {}
     try:
         blocks = der.decode_pem(data, "X509 CRL")
-        # A skipped list would let revoked certificates pass. Removing NUL bytes also exposes UTF-16 text.
+        # Skipping a list would let revoked certificates pass. NUL bytes are removed to detect UTF-16 too.
         if blocks and _UNREAD_LIST.search(_PEM_BLOCK.sub(b"", data).replace(b"\0", b"")):
             raise ValueError("a part of it is a damaged PEM block, or is in DER or UTF-16")
         for one in blocks or [data]:

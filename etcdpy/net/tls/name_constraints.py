@@ -45,7 +45,7 @@ def check_name_constraints(path: Sequence[der.Certificate], hosts: Sequence[str]
 
 
 def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], list[der.Element]]:
-    """Return the permitted and the excluded names of a CA."""
+    """Return the names that a CA's constraints permit, and the names that they exclude."""
     value = authority.extension(NAME_CONSTRAINTS_OID)
     if value is None:
         return [], []

@@ -25,7 +25,7 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
     if len(path) == 1:
         return False
     leaf, *intermediates, _ = path
-    # The policies acceptable in the next certificate. The rest of RFC 5280's policy tree is not needed.
+    # The policies that the next certificate may have. The rest of RFC 5280's policy tree is not needed.
     expected = {_ANY}
     # Each counter holds the number of certificates left before its constraint takes effect.
     until_required = until_no_mapping = until_no_any = len(path)

@@ -86,7 +86,7 @@ def _self_signed(config: Config, port: str, urls: Iterable[Url]) -> tuple[str, s
 
 
 class LoggingObserver(Observer):
-    """Logs certificate reloads and tolerated flaws. `files` describes the files in the log messages."""
+    """Logs certificate reloads and tolerated flaws. `files` is the name used for the files in the log."""
 
     def __init__(self, log: Logger, files: str) -> None:
         self._log = log

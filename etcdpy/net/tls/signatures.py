@@ -19,7 +19,7 @@ RSA_BITS_MIN, RSA_BITS_MAX, RSA_EXPONENT_MAX = 1024, 8192, 2**31 - 1
 CURVES = ("secp256r1", "secp384r1", "secp521r1")
 # Go supports P-224 in certificate signatures, but not in handshakes.
 CA_CURVES = ("secp224r1", *CURVES)
-# Minimum RSA key size (112-bit security) in a chain with a tolerated flaw.
+# Minimum RSA key size for a chain that has a tolerated flaw. It provides 112-bit security.
 RSA_BITS_STRONG = 2048
 _PKCS1, _X962, _SHA2 = map(bytes.fromhex, ("2a864886f70d0101", "2a8648ce3d", "6086480165030402"))
 _RSA, _MGF1, _RSA_PSS = (_PKCS1 + bytes([last]) for last in (1, 8, 10))
@@ -74,7 +74,7 @@ def check_key_encoding(certificate: der.Certificate) -> None:
 
 
 def check_signature(certificate: der.Certificate, issuer: der.Certificate) -> None:
-    """Raise `BadCertificate` unless the key of the issuer has signed the certificate."""
+    """Raise `BadCertificate` unless the certificate was signed with the issuer's key."""
     key = public_key(issuer, CA_CURVES)
     if signature_hash(certificate) in ("", "sha1"):
         raise BadCertificate(
@@ -94,7 +94,7 @@ def is_self_signed(certificate: der.Certificate) -> bool:
 
 
 def signature_hash(certificate: der.Certificate) -> str:
-    """Return the name of the hash in a certificate's signature, an empty string for an unknown algorithm."""
+    """Return the name of the hash that a certificate's signature uses, or "" if it is unknown."""
     try:
         return _read_algorithm(certificate)[1].name
     except ValueError:
@@ -149,7 +149,7 @@ def _read_algorithm(certificate: der.Certificate) -> tuple[bytes, hashes.HashAlg
 
 
 def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
-    """Return the hash in RSA-PSS parameters, or None unless the mask hash and the salt length match it."""
+    """Return the hash in RSA-PSS parameters, or None if the mask hash or salt length does not match it."""
     (_, hashing), (_, mask), (_, salt), *trailer = der.decode_elements(parameters)
     (_, oid), *_ = der.decode_sequence(hashing)
     (_, mask_oid), (_, mask_hashing) = der.decode_sequence(mask)

@@ -1,7 +1,7 @@
 """Checks that Go could parse a certificate.
 
 The `der` module is more lenient than Go, so that error messages can name the certificate. etcd rejects a
-connection if any certificate that was sent is unparsable, even an unused one.
+connection if it cannot parse every certificate that was sent, including those that the path does not use.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _MAY_BE_CRITICAL = frozenset(
     {der.KEY_USAGE, der.BASIC_CONSTRAINTS, der.CRL_POINTS, der.EXTENDED_KEY_USAGE}
     | {der.POLICIES, der.POLICY_MAPPINGS, der.POLICY_CONSTRAINTS, der.INHIBIT_ANY_POLICY}
 )
-# The tag of each extension that Go reads and, for a list, the tag of its items.
+# For each extension that Go reads: its DER tag, and the tag of its items if it is a list.
 _SHAPES: dict[bytes, tuple[int, int | None]] = {
     der.KEY_ID: (der.OCTET_STRING, None),
     der.KEY_USAGE: (der.BIT_STRING, None),
@@ -164,7 +164,7 @@ def _has_fields(oid: bytes, items: list[der.Element]) -> bool:
 
 
 def _is_uri(text: str) -> bool:
-    """Return False for control characters, and for a scheme, escape, host or port that Go does not parse."""
+    """Return whether Go would parse a URI: no control characters; a valid scheme, escapes, host and port."""
     parts = _URI.fullmatch(text)
     if parts is None or re.search(r"[\0-\x1f\x7f]", text):
         return False

@@ -1,7 +1,7 @@
 """A local TLS tunnel for grpcio, so that server certificates are checked by our verifier, not by grpcio.
 
-grpcio connects in plaintext to a Unix socket. Only this process can use the socket on Linux, and only this
-user on other systems. A thread with its own event loop relays the bytes to and from the server over TLS.
+grpcio connects in plaintext to a Unix socket. On Linux, only this process can use the socket; elsewhere, only
+the same user can. A thread with its own event loop relays the bytes to and from the server over TLS.
 """
 
 from __future__ import annotations

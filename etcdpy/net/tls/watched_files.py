@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from etcdpy.net.tls.settings import Stamps
 
-# Limit on the time that handshakes wait for file checks, both per wait and in total per second.
+# Maximum time that handshakes wait for file checks. It limits each wait and also the total per second.
 WAIT_S_MAX = 0.04
 POLL_S = 1.0
 # Files count as unreadable when a check takes longer than this.
@@ -61,7 +61,7 @@ class WatchedFiles:
             return self._version.contents
         now, since = time.monotonic(), self._looking_since
         if since is not None and now - since > WAIT_S_MAX:
-            # The blocked system call may never return, even if the path is readable again by now.
+            # The blocked system call may never return, even if the path has become readable again.
             if now - since > HUNG_S * 2 ** (self._threads - 1):
                 self._start_thread()
             return self._hung if now - since > HUNG_S else self._version.contents
@@ -75,7 +75,7 @@ class WatchedFiles:
         return self._version.contents
 
     def _start_thread(self) -> threading.Event:
-        """Start a watcher thread, replacing any earlier one. Return an event set after its first check."""
+        """Start a new watcher thread. Return an event that is set after the thread's first check."""
         self._threads += 1
         self._wanted = threading.Event()
         looked = self._next_look = threading.Event()
@@ -84,7 +84,7 @@ class WatchedFiles:
         return looked
 
     def _refresh(self, wanted: threading.Event) -> bool:
-        """Check the files once in the watcher thread. Return False if a newer thread has replaced it."""
+        """Check the files once from a watcher thread. Return False if that thread has been replaced."""
         wanted.clear()
         looked, self._next_look = self._next_look, threading.Event()
         self._looking_since = self._looking_since or time.monotonic()
