@@ -435,7 +435,7 @@ class RemoteMember:
 
     @property
     def is_gone(self) -> bool:
-        """Whether the peer seems to have exited: no connection is open, and new ones are all refused."""
+        """Whether the peer seems to have exited: no connection is open, and every attempt is refused."""
         return (
             self._refusing_urls.issuperset(self.urls)
             and not self._readers

@@ -65,8 +65,8 @@ class UniqueEntry(LineEntry):
         """Return the operations that remove a claim without revoking its lease."""
         assert claim.lease is not None
         if claim.is_write_uncertain:
-            # A frozen member may still apply the write and create an orphaned key. The write is conditional
-            # on the absence of the `left` key, so create that key.
+            # A frozen member may still apply the write and create an orphaned key. That write succeeds only
+            # if the `left` key does not exist, so create the key to block it.
             return [op.delete(claim.key), op.put(self._left_key(claim), b"", lease=claim.lease.id)]
         if not claim.revision:  # the write failed, so this key will never be reused
             return [op.delete(claim.key)]

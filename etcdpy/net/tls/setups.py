@@ -1,4 +1,4 @@
-"""Builds the TLS settings of a member's ports from its flags, and logs certificate reloads and flaws."""
+"""Builds the TLS settings of a member's ports from its flags, and logs certificate reloads and problems."""
 
 from __future__ import annotations
 

@@ -417,7 +417,7 @@ def merge_periods(periods: Iterable[Period]) -> tuple[Period, ...]:
 
 
 def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
-    """Yield the marks with non-decreasing times, which binary search needs even if clocks go backwards."""
+    """Yield the marks, adjusting their times so that they never decrease, as binary search requires."""
     for mark in marks:
         time_ns = max(time_ns, mark.time_ns)
         yield Mark(mark.index, mark.revision, time_ns, bool(mark.is_approximate))

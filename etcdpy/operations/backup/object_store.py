@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 # Stores accept up to 10,000 parts of at least 5 MiB each. This part size allows files of up to 78 GiB.
 PART_BYTES: Final = 8 << 20
 CONNECT_TIMEOUT: Final = timedelta(seconds=5)
-# The largest request is about the size of one part, so it needs 140 kB/s to finish within this timeout.
+# The largest request is about one part, which uploads within this timeout at 140 kB/s or faster.
 REQUEST_TIMEOUT: Final = timedelta(seconds=60)
 # Callers report failures and retry, so the library only needs to cover brief outages. Its retries are safe:
 # creation is conditional (see `Store.create`), each upload has a new name, and deleted files are obsolete.

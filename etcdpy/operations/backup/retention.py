@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """The retention period: the `length_ns` before `now_ns`. Every moment in it must stay restorable.
+    """The retention period, which is `length_ns` long and ends at `now_ns`. All of it must stay restorable.
 
-    A clock that is far ahead would make all files look old, and the archive cannot tell such a clock from a
+    A clock that is far ahead would make all files look old, and the archive cannot tell such a jump from a
     long idle period. The age of a base is therefore the sum of the intervals between successive bases up to
     now, with each interval capped at `pause_ns_max`. With correct clocks this sum never exceeds the real age,
     and each forward clock jump adds at most `pause_ns_max`.

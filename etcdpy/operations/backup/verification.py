@@ -38,7 +38,7 @@ class Report:
 
 
 def verify_timeline(timeline: TimelineCatalog, directory: Path, progress: ShowProgress) -> Report:
-    """Check a timeline, with temporary files in `directory`. Damaged files are excluded from `timeline`."""
+    """Verify a timeline, using `directory` for temporary files. Removes damaged files from `timeline`."""
     return _Verification(timeline, directory, progress).run()
 
 

@@ -18,7 +18,7 @@ from etcdpy.storage.backend.reader import AFTER
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 
-# Records per step. Lower than in other jobs, because the records of adjacent keys are on different pages.
+# This job reads fewer records per step than others, because adjacent keys are scattered across pages.
 STEP_RECORDS: Final = 256
 
 

@@ -52,8 +52,8 @@ class HistoryPass:
 
     Attributes:
         last: the last revision of the pass.
-        is_large: whether the first revision needs more than one step. If so, the pass covers only it.
-        revisions: the next revisions of the watchers that the pass serves.
+        is_large: whether the first revision needs more than one step. If so, the pass ends after it.
+        revisions: the revisions that the watchers in this pass need next.
     """
 
     def __init__(self, store: WatchableStore, first: int, end: int, oldest: int, rows_max: int) -> None:

@@ -359,7 +359,7 @@ class Log:
             write_all(self._files, descriptor, data, self._offset)
         except OSError as error:
             failure = self._fail(error)
-            # Truncating works on a full disk. If it fails too, recovery removes the partial write.
+            # Truncating works even on a full disk. If it fails anyway, recovery removes the partial write.
             with suppress(OSError):
                 self._files.truncate(descriptor, self._offset)
             raise failure from error

@@ -106,7 +106,7 @@ class Faults:
             process.run_pending(process.member.confirm_read, lambda error: None)
 
     def _refuse(self, victim: Machine) -> None:
-        """Refuse all of a member's connections, or only incoming ones. Sometimes also starve it of CPU."""
+        """Refuse connections to and from a member, or only to it. Sometimes also starve it of CPU."""
         if not self._world.network.is_whole or self._world.is_healed:
             return
         pairs = [(other, victim.id) for other in self._world.machines if other != victim.id]

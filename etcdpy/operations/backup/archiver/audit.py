@@ -49,7 +49,7 @@ class Audit:
 
     @property
     def replaceable(self) -> Damage | None:
-        """The damage, or None if a new base failed to repair it (as with a stray file with a huge index)."""
+        """The damage that a new base might repair. None if one was tried in vain (a stray file, say)."""
         return None if self._is_lasting else self.damage
 
     def tick(self, survey: Survey) -> None:

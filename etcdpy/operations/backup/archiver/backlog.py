@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
 # Memory overhead of an entry and of a batch, excluding their data.
 ENTRY_BYTES, BATCH_BYTES = 100, 300
-# In a burst, the first `MARKS_BURST` batches get one mark each. Later batches share a mark for `MARK_S`, or
-# until the writes pause.
+# In a burst, the first `MARKS_BURST` batches get one mark each. Later batches share one mark until `MARK_S`
+# seconds have passed or the writes pause.
 MARK_S = 0.05
 MARKS_BURST = 100
 PAUSE_NS = 20_000_000

@@ -117,7 +117,7 @@ class Reporter:
         )
 
     def base_seen(self, base: BaseManifest) -> None:
-        """If a base was made to repair damage, record its time, regardless of which member made it."""
+        """Record the time of a base that was made to repair damage, even if another member made it."""
         if base.damage is not None:
             self.damage_ns = max(self.damage_ns, base.time_ns)
 

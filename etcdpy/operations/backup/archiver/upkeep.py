@@ -88,7 +88,7 @@ class Upkeep:
         return bool(self._requests)
 
     def tick(self, survey: Survey, last_index: int, damage: Damage | None) -> None:
-        """Start a base or pruning if either is due. Only the uploader calls this."""
+        """Start a base snapshot or a pruning run if one is due. Only the uploader calls this."""
         now = self._member.clock()
         if damage is not None:
             self.repair(survey, damage)
