@@ -50,7 +50,7 @@ def server(authority):
 @each_subject
 def test_the_user_is_the_last_common_name(authority, server, subject, name):
     tls = client_port_tls(server, authority.ca)
-    _, connection = handshake(authority.trust(authority.with_subject(*subject)), tls.context())
+    _, connection = handshake(authority.trust(authority.with_subject(*subject)), tls.context)
     assert tls.client_name(connection) == name
 
 

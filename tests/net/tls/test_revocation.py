@@ -54,7 +54,7 @@ class Port:
 
     def connect(self, context, session=None):
         """Return both sides of an accepted connection."""
-        ours = self._tls.server_context if self._kind == "peer" else self._tls.context()
+        ours = self._tls.server_context if self._kind == "peer" else self._tls.context
         return handshake(context, ours, session)
 
     def refusal(self, context, session=None):
