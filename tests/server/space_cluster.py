@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
-from unittest.mock import patch
 
-from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import ThreeMembers
 
@@ -23,8 +21,7 @@ class SpaceCluster(ThreeMembers):
     def __init__(self, **settings: Any) -> None:
         self.lines: list[dict[str, Any]] = []
         log = SimpleNamespace(info=self._write, warn=self._write, error=self._write)
-        with patch.object(Logger, "silent", return_value=log):
-            super().__init__(**{"auto_compaction_retention": "0", "snapshot_count": 100_000, **settings})
+        super().__init__(log=log, **{"auto_compaction_retention": "0", "snapshot_count": 100_000, **settings})
         self.elect()
 
     def _write(self, message: str, **fields: Any) -> None:

@@ -30,9 +30,10 @@ TICKS_MAX = 1000
 class ThreeMembers:
     """Three members without faults except those that the test causes. The test controls the clock."""
 
-    def __init__(self, rows_max: int = ROWS_MAX, **settings: Any) -> None:
+    def __init__(self, rows_max: int = ROWS_MAX, log: Any = None, **settings: Any) -> None:
         simulator = Simulator(1, 3)  # with this seed, entries leave the log in memory after 0.2 to 0.4 s
         simulator.world.rows_max = rows_max
+        simulator.world.log = log or simulator.world.log
         simulator.world.delayed_share = 0.0
         simulator.world.on_start = self._intercept_messages
         self.clock, self._network = simulator.clock, simulator.network
