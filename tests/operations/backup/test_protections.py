@@ -117,6 +117,7 @@ def test_backup_now_needs_root_and_a_member_that_archives(candidate, tmp_path, u
 def test_a_restore_reads_the_later_log_only_if_users_have_changed(candidate, tmp_path, url):
     flags = (f"--backup-url={url}", "--backup-interval=100ms", "--bcrypt-cost=4")
     with Server(candidate, tmp_path, flags) as server, Client(server.endpoint, timeout=30) as client:
+        drill.wait_until_archived(url, 1)  # with a later first base, the restore checks all file sizes
         for number in range(2, 6):
             if number == 3:
                 client.user_add("guest", PASSWORD)
