@@ -13,7 +13,6 @@ stays frozen, reads continue, and `retry_flush` writes it later.
 """
 
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from time import perf_counter
 from typing import Self
@@ -214,12 +213,17 @@ class Backend(Layers):
         elif self._flushes.is_active:
             self._flushes.waiting.append(done)
         elif self._committer is None:
-            with suppress(BackendError):  # the error becomes `failure`
-                self.flush_sync()
-            done(self.failure)
+            done(self._try_flush())
         else:
             self._freeze()
             self._submit_frozen(done)
+
+    def _try_flush(self) -> BackendError | None:
+        try:
+            self.flush_sync()
+        except BackendError as error:
+            return error
+        return None
 
     def flush_unless_full(self, done: Done) -> None:
         """Like `flush`, but if the disk is full, call `done` with that error instead of waiting."""
