@@ -395,7 +395,7 @@ class Process:
 
     def propose(self, kind: str, request: Message, done: Callable[[Result], None] = lambda _: None) -> None:
         """Propose a request as the user root."""
-        self.member.propose(kind, request.SerializeToString(), done, self.member.state.auth.root)
+        self.member.propose_internal(kind, request, done)
 
     def _read_index(self, context: bytes) -> None:
         self.world.raft_checker.read_requested(context)
