@@ -2,7 +2,7 @@
 
 Each batch takes one `pwrite` and one `fdatasync`. Segments are preallocated, so an fsync does not have to
 journal a new file length. However, the first write to preallocated space still goes through the file system's
-journal, and its fsync takes 50 % longer and waits for everything else in the journal. Some writes therefore
+journal, and its fsync takes 50 % longer and waits for everything else in the journal. Small writes therefore
 also zero-fill the space after them, so that the following fsyncs write only data.
 
 When a segment is full, the next append starts a new one. After a failed write or fsync the state of the disk
@@ -46,9 +46,11 @@ SEGMENTS_MAX: Final = 5
 # Maximum number of segments that `Log.held_index` can retain (1 GiB).
 HELD_SEGMENTS_MAX: Final = 16
 
-# Within these limits, the log zero-fills as many bytes ahead as it has already written to the segment.
-AHEAD_BYTES_MIN: Final = 1 << 16
-AHEAD_BYTES_MAX: Final = 1 << 22
+# How far the log zero-fills ahead. Linux caches a large write in large pages (folios), and then counts a
+# whole folio as written for each append to it.
+AHEAD_BYTES: Final = 1 << 16
+# A larger write is not followed by zeros. They would double the bytes written, and serve too few fsyncs.
+SMALL_WRITE_BYTES_MAX: Final = AHEAD_BYTES // 4
 
 _PREPARED_NAME: Final = "0.tmp"
 
@@ -351,9 +353,8 @@ class Log:
         size = len(data)
         started = perf_counter()
         try:
-            if end > self._written_to:
-                wanted = min(max(end, AHEAD_BYTES_MIN), AHEAD_BYTES_MAX)
-                ahead_bytes = max(min(wanted, self._segment_bytes - end), 0)
+            if end > self._written_to and size <= SMALL_WRITE_BYTES_MAX:
+                ahead_bytes = max(min(AHEAD_BYTES, self._segment_bytes - end), 0)
                 data += bytes(ahead_bytes)
                 self._written_to = end + ahead_bytes
             write_all(self._files, descriptor, data, self._offset)

@@ -370,6 +370,15 @@ class CountingFiles(RealFiles):
         return super().pwrite(descriptor, data, offset)
 
 
+def test_large_writes_are_not_followed_by_zeros(tmp_path: Path, writer_type: type[Any]) -> None:
+    files = CountingFiles()
+    log = Log.create(tmp_path / "wal", b"who", files=files)
+    files.writes.clear()
+    writer_type(log).batch(10, size=4000)
+    log.close()
+    assert sum(size for _, size in files.writes) == log.metrics.written_bytes
+
+
 def test_zeros_are_written_ahead_rarely_and_never_over_data(tmp_path: Path, writer_type: type[Any]) -> None:
     files, segment_bytes = CountingFiles(), 1_000_000
     log = Log.create(tmp_path / "wal", b"who", segment_bytes=segment_bytes, files=files)
@@ -380,8 +389,8 @@ def test_zeros_are_written_ahead_rarely_and_never_over_data(tmp_path: Path, writ
     log.close()
     assert len(list((tmp_path / "wal").glob("*.wal"))) == 2
     ahead = [(offset, size) for offset, size in files.writes if size > 8000]
-    assert 4 <= len(ahead) <= 20
-    assert max(size for _, size in ahead) > 100_000
+    assert 20 <= len(ahead) <= 30
+    assert max(size for _, size in ahead) < 70_000
     assert max(offset + size for offset, size in files.writes) <= segment_bytes + 8000
     for path in (tmp_path / "wal").glob("*.wal"):
         assert path.stat().st_size <= segment_bytes + 8000
