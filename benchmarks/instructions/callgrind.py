@@ -29,7 +29,8 @@ def with_small_map(opener):
     return lambda *arguments, **options: opener(*arguments, **options | dict(map_size=1 << 30))
 lmdb.open, lmdb.Environment = with_small_map(lmdb.open), with_small_map(lmdb.Environment)
 from etcdpy.api.rpc.port import listeners
-wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_later=lambda *_: "timer"))
+timer = types.SimpleNamespace(cancel=lambda: None)
+wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_later=lambda *_: timer))
 listeners.TimerWheel = lambda loop: wheel
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 LeaseExpiry.tick = lambda *_: None

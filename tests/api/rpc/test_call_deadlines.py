@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -77,6 +79,17 @@ def test_no_timer_runs_without_calls(clock: FakeClock, deadlines: TimerWheel) ->
     call = FakeCall(clock, deadlines, 0.5)
     clock.advance(1.0)
     assert call.expired_at is not None
+
+
+def test_timer_sleeps_through_empty_slots(
+    clock: FakeClock, deadlines: TimerWheel, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call_later = Mock(wraps=clock.call_later)
+    monkeypatch.setattr(clock, "call_later", call_later)
+    for _ in range(200):
+        deadlines.discard(FakeCall(clock, deadlines, 5.0))
+        clock.advance(0.05)
+    assert call_later.call_count < 10
 
 
 @pytest.mark.parametrize("pause_s", [1.0, 2 * ROUND_S, 86_400.0])

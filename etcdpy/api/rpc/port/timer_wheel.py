@@ -4,6 +4,8 @@ A separate timer would often cost more than the RPC itself. The wheel is a ring 
 set of calls. A cursor advances with the clock and expires the calls in each slot that it passes. Nearly all
 calls finish and are removed before their deadline. Deadlines more than one revolution ahead are kept in a
 separate set, which is checked once per revolution. A call may expire up to one slot late, but never early.
+
+The timer sleeps through empty slots, so a quiet member does not wake up for each slot.
 """
 
 from __future__ import annotations
@@ -17,6 +19,8 @@ if TYPE_CHECKING:
 SLOT_S: Final = 0.01
 SLOTS: Final = 1024
 _MASK: Final = SLOTS - 1
+# The timer is set this much after the end of a slot, because the event loop rounds to milliseconds.
+_MARGIN_S: Final = 0.001
 
 
 class Expiring(Protocol):
@@ -39,6 +43,8 @@ class TimerWheel:
         self._position = 0
         """The earliest slot that has not expired yet. Only valid while the timer runs."""
         self._timer: TimerHandle | None = None
+        self._timer_slot = 0
+        """The slot at whose end the timer fires."""
 
     def __len__(self) -> int:
         return sum(map(len, self._slots)) + len(self._later)
@@ -48,10 +54,20 @@ class TimerWheel:
         if self._timer is None:
             # Start one slot back, because the clock may have moved on since the deadline was computed.
             self._position = int(self._clock.time() / SLOT_S) - 1
-            self._timer = self._clock.call_later(SLOT_S, self._advance)
-        self._put(call)
+            self._set_timer(self._position | _MASK)
+        slot = self._put(call)
+        if slot < self._timer_slot:
+            self._set_timer(slot)
 
-    def _put(self, call: Expiring) -> None:
+    def _set_timer(self, slot: int) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_slot = slot
+        delay_s = max((slot + 1) * SLOT_S - self._clock.time(), 0.0) + _MARGIN_S
+        self._timer = self._clock.call_later(delay_s, self._advance)
+
+    def _put(self, call: Expiring) -> int:
+        """Store a call, and return the slot of its deadline."""
         deadline = call.deadline
         assert deadline is not None, "a call without a deadline"
         slot = int(deadline / SLOT_S)
@@ -60,6 +76,7 @@ class TimerWheel:
             self._slots[slot & _MASK].add(call)
         else:
             self._later.add(call)
+        return slot
 
     def discard(self, call: Expiring) -> None:
         """Remove a call that has ended before its deadline."""
@@ -85,7 +102,14 @@ class TimerWheel:
         finally:
             # An exception in one call must not stop the timer for the others.
             if self._timer is not None:
-                self._timer = self._clock.call_later(SLOT_S, self._advance)
+                self._set_timer(self._next_slot())
+
+    def _next_slot(self) -> int:
+        """Return the first slot of this revolution that has calls, or else its last slot."""
+        slot, last = self._position, self._position | _MASK
+        while slot < last and not self._slots[slot & _MASK]:
+            slot += 1
+        return slot
 
     def _start_round(self) -> None:
         """Move calls due in the next revolution into the wheel. Stop the timer if no calls are left."""
