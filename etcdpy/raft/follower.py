@@ -27,8 +27,12 @@ def _handle_append(core: Core, message: Message) -> None:
         core.send(Message(MessageType.APP_RESP, to=message.from_, index=log.committed))
     elif log.maybe_append(message.index, message.log_term, message.entries):
         last_new = message.index + len(message.entries)
+        # An empty append that commits the rest of the log needs no response, which saves the leader two
+        # wake-ups per single write. If the leader does wait for one, it repeats the append after a heartbeat.
+        only_commits = not message.entries and log.committed < last_new <= message.commit
         log.commit_to(min(message.commit, last_new))
-        core.send(Message(MessageType.APP_RESP, to=message.from_, index=last_new))
+        if not only_commits:
+            core.send(Message(MessageType.APP_RESP, to=message.from_, index=last_new))
     else:
         hint, hint_term = log.find_term_at_most(min(message.index, log.last_index), message.log_term)
         core.send(
