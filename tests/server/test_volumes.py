@@ -57,6 +57,18 @@ def test_the_log_warns_early_and_again_when_half_of_the_rest_is_gone() -> None:
     assert logged(cluster, WARNING)[-1]["available_bytes"] == 90 * MB
 
 
+def test_an_idle_member_with_ample_space_measures_its_volumes_once_a_second() -> None:
+    cluster = SpaceCluster()
+    leader = cluster.elect()
+    measured = set()
+    for number in range(30):
+        volume = Volume(1, 100_000 * MB, 90_000 * MB + number)
+        leader.machine.volumes = {"snap": volume, "wal": volume}
+        cluster.run_for(0.1)
+        measured.add(leader.runtime.background.space.volumes.by_name.get("data"))
+    assert 3 <= len(measured) <= 8
+
+
 def test_a_full_volume_raises_no_alarm_while_the_others_have_a_quorum() -> None:
     cluster = SpaceCluster()
     leader = cluster.elect()

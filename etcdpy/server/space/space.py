@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Platform
     from etcdpy.server.snapshots.sending import SnapshotTransfers
 
+# A member with ample space and no new entries measures its volumes at this interval instead of on each tick.
+IDLE_MEASURE_S = 1.0
+
 
 class Space:
     """The space management tasks of one member. They never affect whether a committed entry is applied."""
@@ -33,6 +36,7 @@ class Space:
     ) -> None:
         self._member = member
         scale = platform.limits.maintenance_time_scale
+        self._measured_index, self._measure_at = 0, 0.0
         self.actions = Actions(member.log)
         self.alarm = OwnAlarm(member)
         self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
@@ -48,12 +52,21 @@ class Space:
 
     def tick(self, now: float) -> None:
         """Start the tasks that are due. Called once per heartbeat interval."""
-        self.volumes.tick(now)
+        last_index = self._member.node.last_index
+        if last_index != self._measured_index or now >= self._measure_at or not self._is_ample():
+            self._measured_index, self._measure_at = last_index, now + IDLE_MEASURE_S
+            self.volumes.tick(now)
         self._clearing.tick(now)
         if self._compaction is not None:
             self._compaction.tick(now)
         if self._member.config.auto_maintenance:
             self._defragmentation.tick(now)
+
+    def _is_ample(self) -> bool:
+        """Return whether the last measurement found ample space, and nothing has indicated otherwise."""
+        state = self._member.state
+        is_alarmed = bool(state.alarms.active) or state.backend.lack_of_room is not None
+        return self.volumes.writable_bytes is None and not is_alarmed and not state.backend.is_defragmenting
 
     def report(self) -> SpaceReport:
         """Return this member's space report for its peers."""
