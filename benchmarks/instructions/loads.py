@@ -26,6 +26,8 @@ CALLS = 2 * FLUSH_PUTS
 PAGE_KEYS, LISTS = 500, 2
 STREAM_KEYS, STREAMS = 100, 200
 WATCHERS, WATCHED_CALLERS = 100, 10
+LARGE_KEYS, LARGE_BYTES = 100, 10_000
+LARGE_PREFIX, LARGE_PREFIX_END = b"/bench/large/", b"/bench/large0"
 LEASES = 100
 # As large as the ids that members assign.
 FIRST_LEASE = 0x694D_8F3C_0000_0000
@@ -109,6 +111,24 @@ class Loads:
         self._watches.cancel(streams)
         self._watches.call(RANGE, [pb.RangeRequest(key=PREFIX)])
         return WATCHERS * FLUSH_PUTS
+
+    def large_update(self) -> int:
+        """Updates of 10 KB by one caller, each with an event that also has the previous value."""
+        keys = [b"%b%08d" % (LARGE_PREFIX, number) for number in range(LARGE_KEYS)]
+        create = pb.WatchCreateRequest(key=LARGE_PREFIX, range_end=LARGE_PREFIX_END, prev_kv=True)
+        streams = self._watches.open("/etcdserverpb.Watch/Watch", [pb.WatchRequest(create_request=create)])
+        self._watches.receive()
+        for number in range(FLUSH_PUTS):
+            put = pb.PutRequest(key=keys[number % LARGE_KEYS], value=self._random.randbytes(LARGE_BYTES))
+            if number < LARGE_KEYS:
+                self._connection.call(PUT, [put])
+            else:
+                self._connection.call(TXN, [_guarded(put.key, pb.RequestOp(request_put=put))])
+            self._watches.receive()
+            self._settle()
+        self._watches.cancel(streams)
+        self._watches.call(RANGE, [pb.RangeRequest(key=PREFIX)])
+        return FLUSH_PUTS
 
     def renewal(self) -> int:
         """Renewals of leases, each on a stream of its own, as `KeepAliveOnce` makes them."""

@@ -181,4 +181,11 @@ def three(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases("follower", there.delete)
 
 
-SETTINGS = {"alone": alone, "secured": secured, "three": three}
+def large(directory: Path, python: str) -> Iterator[Case]:
+    """The leader of three members, with large values. Its own cluster keeps them out of the other counts."""
+    with _started(directory, python, free_ports(6)) as members:
+        members.move_leader(members.counted)
+        yield from members.cases("leader", members.loads(members.counted.client_port).large_update)
+
+
+SETTINGS = {"alone": alone, "secured": secured, "three": three, "large": large}
