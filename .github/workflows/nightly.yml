@@ -1,0 +1,23 @@
+name: nightly
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  slow:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # some tests read earlier releases from the history
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      # Also installs the programs that the slow suites need.
+      - run: sudo env "PATH=$PATH" bash .ci/run
+      - if: ${{ !cancelled() }}
+        run: sudo env "PATH=$PATH" bash .ci/slow
