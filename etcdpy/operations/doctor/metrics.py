@@ -80,6 +80,7 @@ def parse_metrics(text: str) -> Metrics:
     return Metrics(
         member_id=int(labels_of("etcd_server_id")["server_id"], 16),
         is_etcdpy="Python" in labels_of("etcd_server_go_version").get("server_go_version", ""),
+        release=labels_of("etcdpy_build_info").get("version", ""),
         has_leader=value("etcd_server_has_leader") > 0,
         started_at=value("process_start_time_seconds") or None,
         leader_changes=int(value("etcd_server_leader_changes_seen_total")),

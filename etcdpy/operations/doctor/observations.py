@@ -75,6 +75,7 @@ class Metrics:
     """The metrics that the rules use. Counters and histograms cover the time since the member started.
 
     Attributes:
+        release: the version of etcdpy; empty for etcd, and for etcdpy 0.1.0, which does not report it.
         connected_peers: the members whose peer port this member can reach. A connection dialled by either
             side carries raft messages in both directions.
         foreign_peers: the members that this member rejects because they have a different history id.
@@ -86,6 +87,7 @@ class Metrics:
 
     member_id: int = 0
     is_etcdpy: bool = False
+    release: str = ""
     has_leader: bool = True
     started_at: float | None = None
     leader_changes: int = 0

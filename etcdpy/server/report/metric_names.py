@@ -105,6 +105,7 @@ GAUGES = {
         "1 if the server is applying the incoming snapshot. 0 if none."
     ),
     "etcd_server_version": "Which version is running. 1 for 'server_version' label with current version.",
+    "etcdpy_build_info": "Always 1, labeled with the version of etcdpy.",
     "etcdpy_db_file_size_bytes": (
         "Size of the database file, including the tables that do not count towards the quota."
     ),

@@ -14,7 +14,7 @@ from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.config.logs.line_queue import dropped_lines
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.metrics import Histogram, doubling, labels
-from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.report.metric_names import family, single, times
 
@@ -76,6 +76,7 @@ def _identity(member: Member, force_flag: ForceFlag) -> Iterator[Family]:
     python = f"{platform.python_implementation()} {platform.python_version()}"
     yield _labelled("etcd_server_version", server_version=ETCD_VERSION)
     yield _labelled("etcd_server_go_version", server_go_version=python)
+    yield _labelled("etcdpy_build_info", version=__version__)
     yield _labelled("etcd_server_id", server_id=f"{member.member_id:x}")
     yield _flags(member.config, force_flag)
     yield _known_peers(member)

@@ -133,7 +133,9 @@ def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
 def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
     status, metrics = member.status, member.metrics
     role = "learner" if member.is_learner else "leader" if member.id == quorum.leader_id else "voter"
-    program = "" if metrics is None else "etcdpy, API " if metrics.is_etcdpy else "etcd "
+    program = "" if metrics is None else "etcd "
+    if metrics is not None and metrics.is_etcdpy:
+        program = f"etcdpy {metrics.release or '0.1.0'}, API "
     return MemberRow(
         id=f"{member.id:x}",
         name=member.name,
