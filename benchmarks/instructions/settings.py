@@ -5,6 +5,7 @@ Each setting starts its members and yields its cases. The first member runs unde
 
 from __future__ import annotations
 
+import time
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -42,6 +43,8 @@ FLAGS = (
 )
 # Under valgrind, a start on a busy machine takes longer than one wait of `Cluster`.
 START_WAITS = 10
+# A multiple of the intervals of the periodic tasks, and much longer than starting and stopping a count takes.
+IDLE_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -188,4 +191,16 @@ def large(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases("leader", members.loads(members.counted.client_port).large_update)
 
 
-SETTINGS = {"alone": alone, "secured": secured, "three": three, "large": large}
+def idle(directory: Path, python: str) -> Iterator[Case]:
+    """The leader of three members without clients, with the default heartbeat interval."""
+
+    def idle_second() -> int:
+        time.sleep(IDLE_SECONDS)
+        return IDLE_SECONDS
+
+    with _started(directory, python, free_ports(6), "--heartbeat-interval=100") as members:
+        members.move_leader(members.counted)
+        yield from members.cases("leader", idle_second)
+
+
+SETTINGS = {"alone": alone, "secured": secured, "three": three, "large": large, "idle": idle}
