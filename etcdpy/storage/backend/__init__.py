@@ -17,6 +17,7 @@ Invariants:
 - A `Backend` belongs to one thread. Other threads read flushed data through a `Reader` (a *view*).
 - A failed flush is final: nothing more is written. The exception is a full disk with `waits_for_room`, where
   the batch stays frozen until a retry succeeds.
+- A record that is read from the file is compared with its checksum first, or `DamagedRecord` is raised.
 - Defragmentation copies into a new file and renames it, so a crash leaves one complete file.
 
 Read `layers` first, then `backend`.
@@ -24,11 +25,12 @@ Read `layers` first, then `backend`.
     layers          reads and writes across the two batches and LMDB
     backend         opening, closing and flushing, also on a full disk
     flush_schedule  when a flush is due, and who waits for it
-    committer       the thread that writes a batch to LMDB
+    committer       the thread that writes a batch to LMDB, in one `transaction`
     buckets         the list of buckets
     environment     creating, locking and mapping the file; `file_check` checks it for damage first
     reader          consistent views and scans
     long_keys       keys beyond LMDB's limit of 511 bytes
+    checksums       checks of records and small buckets; `seal` stores what they need
     tally           the size that counts toward the quota
     defragment      copying into a dense file while writes continue
     residency       keeping the file in the page cache, and `--memory-mlock`
@@ -42,6 +44,7 @@ from etcdpy.storage.backend.errors import (
     BackendError,
     BackendFull,
     BackendLocked,
+    DamagedRecord,
     explained,
 )
 from etcdpy.storage.backend.reader import Reader
@@ -55,6 +58,7 @@ __all__ = [
     "BackendError",
     "BackendFull",
     "BackendCorrupt",
+    "DamagedRecord",
     "BackendLocked",
     "BackendClosed",
     "explained",

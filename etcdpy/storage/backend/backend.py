@@ -13,6 +13,7 @@ stays frozen, reads continue, and `retry_flush` writes it later.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from time import perf_counter
 from typing import Self
@@ -21,7 +22,7 @@ import lmdb
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
-from etcdpy.storage.backend.committer import Committer, Done, ignore, put_rows, write_batch, write_in_parts
+from etcdpy.storage.backend.committer import Committer, Done, ignore, write_batch, write_in_parts
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.defragmenter import Defragmenter
 from etcdpy.storage.backend.environment import MAP_BYTES, Database
@@ -37,9 +38,10 @@ from etcdpy.storage.backend.errors import (
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
 from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushQueue, FlushSchedule
 from etcdpy.storage.backend.layers import Layers
-from etcdpy.storage.backend.long_keys import CHUNK, Row, put_long
+from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
+from etcdpy.storage.backend.transaction import Transaction
 from etcdpy.storage.backend.volume import Spare
 
 CallSoon = Callable[[Callable[[], None]], object]
@@ -70,7 +72,11 @@ class Backend(Layers):
         metrics: BackendMetrics | None = None,
     ) -> None:
         self.database = Database(path, map_bytes, sync=sync)
-        super().__init__(self.database)
+        try:
+            super().__init__(self.database)
+        except lmdb.Error:
+            self.database.close()
+            raise
         self.path = path
         self.metrics = BackendMetrics() if metrics is None else metrics
         self._on_failure = on_failure
@@ -171,8 +177,15 @@ class Backend(Layers):
             self.failure = BackendError("the member has failed, so its latest changes are not written")
 
     def explain(self, error: Exception) -> BackendError | None:
-        """Convert an LMDB exception from a read to a `BackendError`. Return None for other exceptions."""
-        return translate(error, self.path) if isinstance(error, lmdb.Error) else None
+        """Return the `BackendError` behind a failed read, or None if the database is not the cause."""
+        if not isinstance(error, lmdb.Error):
+            return error if isinstance(error, BackendCorrupt) else None
+        if not self._closed:
+            # LMDB refuses all further reads in this transaction. A new one may already see the frozen batch,
+            # which is harmless because that batch is read first.
+            with suppress(lmdb.Error):
+                self._renew_reader()
+        return translate(error, self.path)
 
     def _close_database(self) -> None:
         self._reader.close()
@@ -343,22 +356,8 @@ class Backend(Layers):
         assert not self._open.values[bucket], f"bucket {bucket} has unflushed changes"
         if not rows:
             return
-        database = self.database
-        db, short = database.buckets[bucket], rows
-        if any(len(key) > CHUNK for key, _ in rows):
-            short = [row for row in rows if len(row[0]) <= CHUNK]
-        tally = database.tally.copy()
-        if bucket == Bucket.KEY:
-            tally.add_rows(short)
-        with explained(self.path), database.env.begin(write=True) as txn:
-            if short:
-                put_rows(txn, db, short)
-            if len(short) < len(rows):
-                for key, value in rows:
-                    if len(key) > CHUNK:
-                        put_long(txn, bucket, db, database.tails, key, value)
-            tally.store(txn, database.buckets)
-        database.tally = tally
+        with explained(self.path), Transaction(self.database) as transaction:
+            transaction.append(bucket, rows)
         self._renew_reader()
 
     def sync(self) -> None:
@@ -402,10 +401,14 @@ class Backend(Layers):
             return
         self._schedule.flushed_index = self._frozen.consistent_index or self._schedule.flushed_index
         self.flushed_batches += 1
+        try:
+            self._renew_reader()
+        except lmdb.Error as unreadable:
+            self.fail(translate(unreadable, self.path))
+            return
         if self._committer is not None and self._frozen.operations > OPERATIONS_MAX:
             self._committer.submit(self._frozen.discard, ignore)
         self._frozen = Batch()
-        self._renew_reader()
 
     def fail(self, error: BackendError) -> None:
         """Mark the backend as failed, which stops all further writes."""
@@ -484,8 +487,8 @@ class Backend(Layers):
 
     def _renew_reader(self) -> None:
         """Start a new read transaction on the latest state of the file, and update the sizes."""
-        self._reader.close()
-        self._reader = self.database.reader()
+        old, self._reader = self._reader, self.database.reader()
+        old.close()
         self._read = self._reader.read
         self._read_sizes()
         if self._observer is not None:

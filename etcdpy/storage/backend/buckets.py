@@ -28,6 +28,7 @@ class Bucket(IntEnum):
     V2 = 14
     LINKS = 15
     IDENTITY = 16
+    SUMS = 17
 
 
 NAMES: Final[dict[Bucket, bytes]] = {
@@ -48,12 +49,20 @@ NAMES: Final[dict[Bucket, bytes]] = {
     Bucket.V2: b"v2",
     Bucket.LINKS: b"links",
     Bucket.IDENTITY: b"identity",
+    Bucket.SUMS: b"sums",
 }
 
 # The buckets included in snapshots and hashes, sorted by name. The other buckets can be rebuilt from KEY,
 # except V2, which is transferred as JSON, and IDENTITY, which is local to each member.
 ETCD_BUCKETS: Final[tuple[Bucket, ...]] = tuple(
     sorted((bucket for bucket in Bucket if bucket < Bucket.INDEX), key=lambda bucket: NAMES[bucket])
+)
+
+# The buckets that have a digest (see `checksums`). INDEX and LINKS are compared with the records instead.
+DIGESTED: Final[tuple[Bucket, ...]] = tuple(
+    bucket
+    for bucket in Bucket
+    if bucket not in (Bucket.KEY, Bucket.INDEX, Bucket.HISTORY, Bucket.LINKS, Bucket.SUMS)
 )
 
 # The LMDB database for the tails of keys that are too long for LMDB (see `long_keys`). It is not a bucket.

@@ -13,14 +13,13 @@ from itertools import islice
 from queue import SimpleQueue
 from threading import Event, Thread
 from time import perf_counter, sleep
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import lmdb
 
 from etcdpy.storage.backend.buckets import Bucket
 from etcdpy.storage.backend.errors import BackendError, damaged, explained
-from etcdpy.storage.backend.long_keys import CHUNK, delete_long, put_long
-from etcdpy.storage.backend.tally import Tally, record_bytes
+from etcdpy.storage.backend.transaction import Transaction
 
 if TYPE_CHECKING:
     from etcdpy.storage.backend.batch import Batch
@@ -36,6 +35,8 @@ PART_KEYS: Final = 16_384
 HANDOVER_S: Final = 0.000_05
 # Keys per transaction in `write_in_parts`. At worst, each key dirties its own page, which takes 4 MiB in all.
 TRANSACTION_KEYS: Final = 1024
+# SUMS comes first, so that removing a record also removes a checksum that the same batch adds.
+WRITE_ORDER: Final = sorted(Bucket, key=lambda bucket: bucket is not Bucket.SUMS)
 
 
 def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics") -> None:
@@ -45,21 +46,18 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
         # Writes to a deleted file would be lost on restart, and by then the WAL entries needed to redo them
         # may have been purged.
         raise damaged(database.path, "it was removed while the member was running")
-    tally = database.tally.copy()
     try:
-        with database.env.begin(write=True) as txn:
-            for bucket in Bucket:
+        with Transaction(database) as transaction:
+            for bucket in WRITE_ORDER:
                 for values in batch.overlays[bucket].parts():
                     keys = iter(values)
                     while part := sort_keys(islice(keys, PART_KEYS)):
-                        _write_changes(txn, database, bucket, values, part, tally)
+                        transaction.write(bucket, values, part)
                         if batch.shelved:
                             sleep(HANDOVER_S)
-            tally.store(txn, database.buckets)
             written = perf_counter()
     except lmdb.Error as error:
         raise database.explain(error) from error
-    database.tally = tally
     ended = perf_counter()
     metrics.writes_s.observe(ended - written)
     metrics.commits_s.observe(ended - started)
@@ -71,88 +69,12 @@ def write_in_parts(database: "Database", batch: "Batch") -> None:
     LMDB keeps every dirty page in memory until its transaction ends, and in a large database nearly every key
     of a batch is on a different page. The keys are still written in order, so each page is copied about once.
     """
-    for bucket in Bucket:
+    for bucket in WRITE_ORDER:
         for values in batch.overlays[bucket].parts():
             keys = sorted(values)
             for start in range(0, len(keys), TRANSACTION_KEYS):
-                _write_part(database, bucket, values, keys[start : start + TRANSACTION_KEYS])
-
-
-def _write_part(
-    database: "Database", bucket: Bucket, values: dict[bytes, bytes | None], keys: list[bytes]
-) -> None:
-    tally = database.tally.copy()
-    with explained(database.path), database.env.begin(write=True) as txn:
-        _write_changes(txn, database, bucket, values, keys, tally)
-        tally.store(txn, database.buckets)
-    database.tally = tally
-
-
-def _write_changes(
-    txn: Any,
-    database: "Database",
-    bucket: Bucket,
-    values: dict[bytes, bytes | None],
-    keys: list[bytes],
-    tally: Tally,
-) -> None:
-    """Write the changes for `keys`, which must be sorted. For the KEY bucket, also update the tally."""
-    if bucket is Bucket.KEY:
-        _write_records(txn, database, values, keys, tally)
-    else:
-        _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, keys)
-
-
-def _write_records(
-    txn: Any, database: "Database", values: dict[bytes, bytes | None], keys: list[bytes], tally: Tally
-) -> None:
-    """Write changes to the KEY bucket and update the tally. Existing records are never overwritten."""
-    db, removed_bytes = database.buckets[Bucket.KEY], 0
-    rows: list[tuple[bytes, bytes]] = []
-    for key in keys:
-        value = values[key]
-        if len(key) > CHUNK:
-            _write_keys(txn, Bucket.KEY, db, database.tails, values, [key])
-        elif value is not None:
-            rows.append((key, value))
-        elif (removed := txn.pop(key, db)) is not None:
-            removed_bytes += record_bytes(len(key) + len(removed))
-    tally.remove(removed_bytes)
-    if rows:
-        put_rows(txn, db, rows)
-        tally.add_rows(rows)
-
-
-def _write_keys(
-    txn: lmdb.Transaction,
-    bucket: Bucket,
-    db: Any,
-    tails: Any,
-    values: dict[bytes, bytes | None],
-    keys: list[bytes],
-) -> None:
-    rows: list[tuple[bytes, bytes]] = []
-    for key in keys:
-        value = values[key]
-        if len(key) > CHUNK:
-            if value is None:
-                delete_long(txn, bucket, db, tails, key)
-            else:
-                put_long(txn, bucket, db, tails, key, value)
-        elif value is None:
-            txn.delete(key, db=db)
-        else:
-            rows.append((key, value))
-    if rows:
-        put_rows(txn, db, rows)
-
-
-def put_rows(txn: lmdb.Transaction, db: Any, rows: list[tuple[bytes, bytes]]) -> None:
-    """Write sorted rows. If they all sort after the existing rows, append them, which packs pages fully."""
-    with txn.cursor(db) as cursor:
-        ascending = not cursor.last() or rows[0][0] > bytes(cursor.key())
-        consumed, added = cursor.putmulti(rows, append=ascending)
-        assert consumed == len(rows), f"wrote {consumed} ({added} new) of {len(rows)} rows"
+                with explained(database.path), Transaction(database) as transaction:
+                    transaction.write(bucket, values, keys[start : start + TRANSACTION_KEYS])
 
 
 def sort_keys(keys: Iterable[bytes]) -> list[bytes]:

@@ -8,6 +8,8 @@ The copy is made in steps of a few megabytes, each reading the latest state of t
 committer writes batches as usual. Changes to rows that have already been copied are also written to the copy.
 The other rows are picked up by later steps, so the copy is complete after the last step.
 
+Records are checked before they are copied, and get new checksums. A damaged record fails the copy.
+
 Each step is fsynced, so that the final fsync does not have to write the whole file. A rename then replaces
 the old file. A crash leaves either the old file or the new one, and both contain all flushed data.
 
@@ -24,13 +26,14 @@ import lmdb
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage.backend.buckets import Bucket
-from etcdpy.storage.backend.committer import put_rows, sort_keys
+from etcdpy.storage.backend.committer import sort_keys
 from etcdpy.storage.backend.environment import Database, remove_file, replace_file
 from etcdpy.storage.backend.errors import BackendError, BackendFull, translate
 from etcdpy.storage.backend.file_size import row_bytes
 from etcdpy.storage.backend.long_keys import CHUNK, rows_of
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.shelves import Changes
+from etcdpy.storage.backend.transaction import put_records, put_rows
 from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
@@ -104,7 +107,8 @@ class Copy:
                 self._check_room(int(ESTIMATE_SHARE * self._expected_bytes))
                 self._copy = Database(self._path, self._map_bytes)
             if not self._copy_rows():
-                self._store_tally()
+                with self.database.env.begin(write=True) as txn:
+                    self._store_totals(txn)
                 self._replace_source()
         except lmdb.Error as error:
             raise self.discard(translate(error, self._target)) from error
@@ -134,10 +138,10 @@ class Copy:
                 for bucket in Bucket:
                     for part in batch.overlays[bucket].parts():
                         for table, values in enumerate(self._changes(bucket, part, source_txn)):
-                            if values:
-                                _write_rows(txn, self._copy.tables[table], values)
-            if self.is_placed:
-                self._store_tally()
+                            if values and table != Bucket.SUMS:
+                                _write_rows(txn, self._copy, table, values)
+                if self.is_placed:
+                    self._store_totals(txn)
         except lmdb.Error as error:
             failure = self.discard(translate(error, self._target))
             if self.is_placed:
@@ -173,27 +177,40 @@ class Copy:
     def _copy_rows(self) -> bool:
         """Copy one step's worth of rows. Return False if no rows were left."""
         source, copy = self._source.tables, self.database
-        with self._source.env.begin() as source_txn:
-            rows: list[Row] = []
-            while not rows and self._table < len(source):
-                rows = _rows_after(source_txn, source[self._table], self._last)
-                if not rows:
-                    self._table, self._last = self._table + 1, b""
+        rows: list[Row] = []
+        while not rows and self._table < len(source):
+            rows = self._next_rows()
+            if not rows:
+                self._table, self._last = self._table + 1, b""
         if not rows:
             return False
         self._check_room(sum([row_bytes(len(key) + len(value), copy.page_bytes) for key, value in rows]))
         with copy.env.begin(write=True) as txn:
-            put_rows(txn, copy.tables[self._table], rows)
+            _put(txn, copy, self._table, rows)
         self._last = rows[-1][0]
         return True
 
-    def _store_tally(self) -> None:
-        """Store the source's tally in the finished copy, with the peak size reset to the live size."""
-        copy, tally = self.database, self._source.tally.copy()
-        tally.peak_bytes = 0
-        with copy.env.begin(write=True) as txn:
-            tally.store(txn, copy.buckets)
-        copy.tally = tally
+    def _next_rows(self) -> "list[Row]":
+        """Return the next rows of the current table, or none at its end."""
+        if self._table == Bucket.SUMS:  # written with the records
+            return []
+        if self._table == Bucket.KEY:
+            with self._source.reader() as view:
+                start = self._last + AFTER if self._last else b""
+                return view.sized_page(Bucket.KEY, start, b"\xff" * (CHUNK + 1), STEP_ROWS, STEP_BYTES)
+        with self._source.env.begin() as txn:
+            rows = _rows_after(txn, self._source.tables[self._table], self._last)
+        if rows and rows[-1][0] <= self._last:
+            raise lmdb.CorruptedError("the keys of a table are out of order")
+        return rows
+
+    def _store_totals(self, txn: Any) -> None:
+        """Store the source's tally and seal in the finished copy. The peak size is reset to the live size."""
+        copy, tally, seal = self.database, self._source.tally.copy(), self._source.seal.copy()
+        tally.peak_bytes, seal.is_complete = 0, True
+        tally.store(txn, copy.buckets)
+        seal.store(txn)
+        copy.tally, copy.seal = tally, seal
 
     def _replace_source(self) -> None:
         with self._target_lock:
@@ -242,13 +259,23 @@ def _rows_after(txn: Any, db: Any, key: bytes) -> "list[Row]":
     return rows
 
 
-def _write_rows(txn: lmdb.Transaction, db: Any, values: dict[bytes, bytes | None]) -> None:
+def _put(txn: lmdb.Transaction, copy: Database, table: int, rows: "list[Row]") -> None:
+    if table == Bucket.KEY:
+        put_records(txn, copy.buckets, rows)
+    else:
+        put_rows(txn, copy.tables[table], rows)
+
+
+def _write_rows(txn: lmdb.Transaction, copy: Database, table: int, values: Changes) -> None:
+    db = copy.tables[table]
     rows: list[Row] = []
     for key in sort_keys(values):
         value = values[key]
         if value is None:
             txn.delete(key, db=db)
+            if table == Bucket.KEY:
+                txn.delete(key, db=copy.buckets[Bucket.SUMS])
         else:
             rows.append((key, value))
     if rows:
-        put_rows(txn, db, rows)
+        _put(txn, copy, table, rows)

@@ -18,18 +18,21 @@ import lmdb
 
 from etcdpy.foundation.fsync import NO_ROOM, sync_path
 from etcdpy.storage.backend.address_space import fit_map
-from etcdpy.storage.backend.buckets import NAMES, TAILS_NAME, Bucket
+from etcdpy.storage.backend.buckets import DIGESTED, NAMES, TAILS_NAME, Bucket
+from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.errors import (
     BackendCorrupt,
     BackendError,
     BackendFull,
     BackendLocked,
+    damaged,
     explained,
     is_out_of_address_space,
     translate,
 )
 from etcdpy.storage.backend.file_check import check_file
 from etcdpy.storage.backend.reader import Reader
+from etcdpy.storage.backend.seal import Seal, stored_seal
 from etcdpy.storage.backend.tally import Tally
 
 # Address space to reserve; it uses no disk or memory. The size is halved until the system accepts it.
@@ -78,14 +81,53 @@ class Database:
         self._is_open = True
         try:
             self.page_bytes = int(self.env.stat()["psize"])
-            self.buckets: list[Any] = [self.env.open_db(NAMES[bucket]) for bucket in Bucket]
-            self.tails: Any = self.env.open_db(TAILS_NAME)
+            seal = self._current_seal()
+            tables = self._open_tables(may_create=seal is None)
+            self.buckets: list[Any] = tables[:-1]
+            self.tails: Any = tables[-1]
             self.tally = Tally()
             with self.env.begin(buffers=True) as txn:
                 self.tally.load(txn, self.buckets)
+            self._is_sealed = seal is not None
+            self.seal: Seal = self._new_seal() if seal is None else seal
+            self._opened_id = self.seal.txn_id
         except lmdb.Error as error:
             self.close()
             raise translate(error, path) from error
+        except BackendError:
+            self.close()
+            raise
+
+    def _current_seal(self) -> Seal | None:
+        """Return the stored seal, or None if the file is new or an earlier release wrote to it last."""
+        with self.env.begin() as txn:
+            seal = stored_seal(txn)
+            return seal if seal is not None and seal.txn_id == txn.id() else None
+
+    def _open_tables(self, *, may_create: bool) -> list[Any]:
+        """Open all tables in one transaction, which writes nothing unless a table is created."""
+        names = [*[NAMES[bucket] for bucket in Bucket], TAILS_NAME]
+        try:
+            with self.env.begin(write=True) as txn:
+                return [self.env.open_db(name, txn=txn, create=may_create) for name in names]
+        except lmdb.NotFoundError as error:
+            raise damaged(self.path, "a table is missing") from error
+
+    def _new_seal(self) -> Seal:
+        """Return a seal for the file as it is now. The next transaction stores it."""
+        with Reader(self.env, self.buckets, self.tails) as view:
+            is_empty = not view.entries(Bucket.KEY) and not view.entries(Bucket.SUMS)
+            seal = Seal(int(self.env.info()["last_txnid"]), is_empty)
+            for bucket in DIGESTED:
+                seal.digests[bucket] = digest_of(view.items(bucket))
+        return seal
+
+    def is_continued_by(self, txn: Any) -> bool:
+        """Whether a new write transaction starts from the last committed state, and not from an older one."""
+        if not self._is_sealed and self.seal.txn_id == self._opened_id:
+            return True
+        seal = stored_seal(txn)
+        return seal is not None and seal.txn_id == self.seal.txn_id
 
     def explain(self, error: lmdb.Error) -> BackendError:
         """Convert an LMDB write error to a `BackendError` that includes advice for the operator."""
@@ -122,7 +164,7 @@ class Database:
 
     def reader(self) -> Reader:
         """Return a consistent view. It must not be used after the database is closed."""
-        return Reader(self.env, self.buckets, self.tails)
+        return Reader(self.env, self.buckets, self.tails, None, self.seal)
 
     def view(self) -> Reader:
         """Return a consistent view for a long read.
@@ -131,7 +173,7 @@ class Database:
         """
         with self._views_lock:
             self._views += 1
-        return Reader(self.env, self.buckets, self.tails, self._view_closed)
+        return Reader(self.env, self.buckets, self.tails, self._view_closed, self.seal)
 
     @property
     def open_readers(self) -> int:

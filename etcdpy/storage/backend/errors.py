@@ -24,12 +24,14 @@ _DAMAGED: Final = (
     lmdb.PanicError,
     lmdb.VersionMismatchError,
     lmdb.IncompatibleError,
+    lmdb.CursorFullError,  # a cycle of pages
+    lmdb.PageFullError,
     lmdb.BadTxnError,  # raised by every read after a damaged page was read
 )
 
 
 class BackendError(Exception):
-    """The database could not be read or written. The member has to stop."""
+    """The database could not be read or written."""
 
 
 class BackendFull(BackendError):
@@ -44,6 +46,14 @@ class BackendCorrupt(BackendError):
     """The file is damaged or is not an etcdpy database."""
 
 
+class DamagedRecord(BackendCorrupt):
+    """A record does not match its checksum, or is missing. `record` is its key in the KEY bucket."""
+
+    def __init__(self, record: bytes) -> None:
+        super().__init__(f"the record at revision {int.from_bytes(record[:8], 'big')} is damaged")
+        self.record = record
+
+
 class BackendLocked(BackendError):
     """Another member or tool has opened the file."""
 
@@ -53,11 +63,8 @@ class BackendClosed(BackendError):
 
 
 def damaged(path: Path, reason: str) -> BackendCorrupt:
-    """Return the error for a damaged file, with advice for the operator."""
-    return BackendCorrupt(
-        f"{path} is damaged: {reason}. Remove this member from the cluster and add it again with an empty "
-        "data directory, or restore it from a snapshot"
-    )
+    """Return the error for a damaged file."""
+    return BackendCorrupt(f"{path} is damaged: {reason}")
 
 
 def translate(error: lmdb.Error, path: Path) -> BackendError:

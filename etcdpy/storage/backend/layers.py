@@ -9,12 +9,17 @@ All calls must come from one thread. An iterator must be exhausted before the ne
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from operator import itemgetter
+from typing import Final
 
 from etcdpy.storage.backend.batch import Batch
+from etcdpy.storage.backend.buckets import DIGESTED, Bucket
 from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.long_keys import CHUNK, Row
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX
+from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
+
+_KEY: Final = Bucket.KEY.value
 
 
 class Layers:
@@ -39,7 +44,7 @@ class Layers:
             else:
                 value = self._frozen.values[bucket].get(key, MISSING)
             if value is MISSING:
-                if 0 < len(key) <= CHUNK:
+                if bucket != _KEY and 0 < len(key) <= CHUNK:
                     # `Reader.get` is inlined here because this runs for every request.
                     value = self._read(key, None, self._reader.dbs[bucket])
                 else:
@@ -119,12 +124,12 @@ class Layers:
         return self._reader.value_page(bucket, start, end, rows_max)
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
-        """Return the last row of [start, end). The bucket must have no long keys."""
+        """Return the last row of [start, end), unchecked. The bucket must have no long keys."""
         found: Row | None = None
         for row in self._reader.descend(bucket, start, end):
-            value = self.get(bucket, row[0])
+            value = self._changed_value(bucket, row[0])
             if value is not None:
-                found = (row[0], value)
+                found = row if value is MISSING else (row[0], value)
                 break
         for batch in (self._frozen, self._open):
             for key in reversed(batch.overlays[bucket].keys(start, end)):
@@ -153,6 +158,31 @@ class Layers:
     def open_operations(self) -> int:
         """Number of operations waiting for the next flush."""
         return self._open.operations
+
+    # ---- checksums
+
+    def unchecked_record(self, key: bytes) -> bytes | None:
+        """Like `get` for the KEY bucket, but return a damaged record too. It must not be served."""
+        value = self._changed_value(_KEY, key)
+        if value is MISSING:
+            value = self._read(key, None, self._reader.dbs[_KEY]) if 0 < len(key) <= CHUNK else None
+        return value
+
+    def check_buckets(self) -> None:
+        """Check the flushed rows that a member loads at its start. Raises BackendCorrupt."""
+        self._reader.check_last_record()
+        for bucket in DIGESTED:
+            for _ in self._reader.whole(bucket):
+                pass
+
+    @property
+    def has_all_sums(self) -> bool:
+        """False after an earlier release has written to the file, until `complete_sums` is flushed."""
+        return self._reader.has_all_sums
+
+    def complete_sums(self) -> None:
+        """Declare that with the changes so far, every record has a checksum and every checksum a record."""
+        self._open.values[Bucket.SUMS][COMPLETE] = None
 
     # ---- staged writes
 

@@ -2,6 +2,8 @@
 
 A `Reader` may move between threads, but only one thread may use it at a time. LMDB cannot reuse pages that an
 open reader might still need, so the file grows until the reader is closed.
+
+Records are compared with their checksums before they are returned (see `checksums`).
 """
 
 from bisect import bisect_left
@@ -10,7 +12,11 @@ from itertools import islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from etcdpy.storage.backend.buckets import DIGESTED, NAMES, Bucket
+from etcdpy.storage.backend.checksums import digest_of, first_damaged, is_intact
+from etcdpy.storage.backend.errors import BackendCorrupt, DamagedRecord
 from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
+from etcdpy.storage.backend.seal import Seal, stored_seal
 from etcdpy.storage.backend.tally import table_bytes
 
 if TYPE_CHECKING:
@@ -31,17 +37,29 @@ PIECE_KEY_BYTES_MAX: Final = 512 << 10
 # Appending this byte to a key gives the next possible key.
 AFTER: Final = b"\x00"
 
+_KEY: Final = Bucket.KEY.value
+_SUMS: Final = Bucket.SUMS.value
 _PAGE_KINDS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _row_key = itemgetter(0)
 
 
 class Reader:
-    """A consistent view of all buckets."""
+    """A consistent view of all buckets.
 
-    __slots__ = ("_closed", "_pages_in_use", "_tails", "_txn", "dbs", "has_long_keys", "read")
+    Args:
+        dbs: the tables of the buckets. Records are not checked if the list ends before SUMS.
+        known: a recent seal, which is used if it belongs to this view's state. It need not be stored yet.
+    """
+
+    __slots__ = ("_closed", "_pages_in_use", "_seal", "_tails", "_txn", "dbs", "has_long_keys", "read")
 
     def __init__(
-        self, env: "lmdb.Environment", dbs: list[Any], tails: Any, closed: Callable[[], None] | None = None
+        self,
+        env: "lmdb.Environment",
+        dbs: list[Any],
+        tails: Any,
+        closed: Callable[[], None] | None = None,
+        known: Seal | None = None,
     ) -> None:
         self._closed = closed
         self._txn: Any = env.begin()
@@ -50,6 +68,14 @@ class Reader:
         self._pages_in_use = 0
         self.read: Callable[..., Any] = self._txn.get
         self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
+        txn_id: int = self._txn.id()
+        seal = known if known is not None and known.txn_id == txn_id else stored_seal(self._txn)
+        self._seal = seal if seal is not None and seal.txn_id == txn_id else None
+
+    @property
+    def has_all_sums(self) -> bool:
+        """Whether every record must have a checksum, and every checksum a record."""
+        return self._seal is not None and self._seal.is_complete and len(self.dbs) > _SUMS
 
     def __enter__(self) -> Self:
         return self
@@ -73,14 +99,60 @@ class Reader:
 
     def get(self, bucket: int, key: bytes) -> bytes | None:
         value: bytes | None
-        if len(key) <= CHUNK:
+        if bucket == _KEY and 0 < len(key) <= CHUNK:
+            value = self.read(key, None, self.dbs[_KEY])
+            if not self._is_intact(key, value):
+                raise DamagedRecord(key)
+        elif len(key) <= CHUNK:
             value = self.read(key, None, self.dbs[bucket]) if key else None
         else:
             value = self.read(tail_key(bucket, key), None, self._tails)
         return value
 
+    def _is_intact(self, key: bytes, data: bytes | None) -> bool:
+        if len(self.dbs) <= _SUMS:
+            return True
+        return is_intact(data, self.read(key, None, self.dbs[_SUMS]), self.has_all_sums)
+
+    def _check_records(self, rows: list[Row], start: bytes, end: bytes | None, is_last: bool) -> None:
+        """Check the records that a scan found from `start`. If `is_last`, it found no more before `end`."""
+        if not self.has_all_sums:
+            for key, data in rows:
+                if not key or (len(key) <= CHUNK and not self._is_intact(key, data)):
+                    raise DamagedRecord(key)
+            return
+        sums = self.unchecked(_SUMS, start, len(rows) + int(is_last))
+        if len(sums) > len(rows) and end is not None and sums[-1][0] >= end:
+            sums.pop()
+        record = first_damaged(rows, sums)
+        if record is not None:
+            raise DamagedRecord(record)
+
+    def unchecked(self, bucket: int, start: bytes, rows_max: int) -> list[Row]:
+        """Return the first rows from `start` as LMDB has them: unchecked, and with marks for long keys."""
+        with self._txn.cursor(self.dbs[bucket]) as cursor:
+            is_found = cursor.set_range(first_row(start)) if start else cursor.first()
+            return list(islice(cursor.iternext(), rows_max)) if is_found else []
+
+    def whole(self, bucket: int, rows_max: int = 0) -> Iterator[list[Row]]:
+        """Iterate over a whole bucket in pieces, and finally compare it with its digest, if it has one.
+
+        Raises:
+            BackendCorrupt: the rows that were yielded are not those that were written.
+        """
+        seal, digest = self._seal if bucket in DIGESTED else None, 0
+        for rows in self.pieces(bucket, b"", None, rows_max):
+            size = rows_max or len(rows)
+            for first in range(0, len(rows), size):
+                part = rows[first : first + size]
+                if seal is not None:
+                    digest = digest_of(part, digest)
+                yield part
+        if seal is not None and digest != seal.digests[bucket]:
+            raise BackendCorrupt(f"the bucket {NAMES[Bucket(bucket)].decode()} does not match its checksum")
+
     def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
-        if not self.has_long_keys:
+        if not self.has_long_keys and bucket != _KEY:
             read, db = self.read, self.dbs[bucket]
             return [read(key, None, db) if 0 < len(key) <= CHUNK else None for key in keys]
         return [self.get(bucket, key) for key in keys]
@@ -97,6 +169,8 @@ class Reader:
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
+                if bucket == _KEY:
+                    self._check_records([], low, end, True)
                 return
             high = None if end is None else rows_end(end)
             iterator = cursor.iternext()
@@ -108,6 +182,12 @@ class Reader:
                 if high is not None and rows and rows[-1][0] >= high:
                     del rows[bisect_left(rows, high, key=_row_key) :]
                     more = False
+                if bucket == _KEY:
+                    self._check_records(rows, low, high, not more)
+                if rows:
+                    if rows[-1][0] < low:  # otherwise a scan in pages would never end
+                        raise BackendCorrupt(f"the bucket {NAMES[Bucket(bucket)].decode()} is out of order")
+                    low = rows[-1][0] + AFTER
                 if self.has_long_keys:  # one mark can expand to any number of keys
                     expanded = expand(self._txn, bucket, self._tails, rows, start, end)
                     while rows := _take(expanded, size):
@@ -121,6 +201,9 @@ class Reader:
     ) -> tuple[list[bytes], bytes | None]:
         """Like `Layers.value_page`, but without unflushed changes. There must be no long keys."""
         values: list[bytes] = []
+        if bucket == _KEY:
+            records = next(self.pieces(bucket, start, end, rows_max), [])
+            return [data for _, data in records], records[-1][0] + AFTER if records else None
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
@@ -153,14 +236,16 @@ class Reader:
             if cursor.set_range(start) if start else cursor.first():
                 rows = _take_bytes(cursor.iternext(), rows_max, bytes_max)
         del rows[bisect_left(rows, end, key=_row_key) :]
+        if bucket == _KEY:
+            self._check_records(rows, start, end, not rows)
         return rows
 
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
-        for rows in self.pieces(bucket, start, end):
+        for rows in self.pieces(bucket, start, end) if start or end is not None else self.whole(bucket):
             yield from rows
 
     def descend(self, bucket: int, start: bytes, end: bytes) -> Iterator[Row]:
-        """Iterate over the rows of [start, end) in reverse. The bucket must have no long keys."""
+        """Iterate over the rows of [start, end) in reverse, unchecked. The bucket must have no long keys."""
         assert max(len(start), len(end)) <= CHUNK, f"bounds of {len(start)} and {len(end)} bytes"
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             found = cursor.prev() if cursor.set_range(end) else cursor.last()
@@ -173,9 +258,16 @@ class Reader:
         return next(self.descend(bucket, start, end), None)
 
     def last(self, bucket: int) -> Row | None:
-        """Return the last row of a bucket. The bucket must have no long keys."""
+        """Return the last row of a bucket, unchecked. The bucket must have no long keys."""
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             return cursor.item() if cursor.last() else None
+
+    def check_last_record(self) -> None:
+        """Check the key of the last record, from which a store takes its revision. Raises BackendCorrupt."""
+        if self.has_all_sums:
+            record, summed = self.last(_KEY), self.last(_SUMS)
+            if (b"" if record is None else record[0]) != (b"" if summed is None else summed[0]):
+                raise BackendCorrupt("the last record is damaged")
 
     def entries(self, bucket: int) -> int:
         """Return the number of rows in a bucket. Long keys that share a first chunk count as one row."""
