@@ -70,7 +70,7 @@ from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
-from etcdpy.storage.backend import BackendError, BackendFull, explained
+from etcdpy.storage.backend import BackendCorrupt, BackendError, BackendFull, explained
 from etcdpy.storage.wal import WalError
 
 if TYPE_CHECKING:
@@ -269,7 +269,9 @@ class Server:
         """Defragment the backend at startup if the reclaimable space reaches the configured threshold."""
         threshold_megabytes = self.config.bootstrap_defrag_threshold_megabytes
         backend = self.member.state.backend
-        if not threshold_megabytes or not is_worthwhile(backend, self.log, threshold_megabytes):
+        if not threshold_megabytes or self.member.state.damage.is_found:
+            return
+        if not is_worthwhile(backend, self.log, threshold_megabytes):
             return
         await result_of(partial(defragment, backend, self.log, time.monotonic))
         if backend.failure is not None:  # other errors leave the database unchanged
@@ -326,6 +328,8 @@ class Server:
         yield from process_families()
 
     async def _check_data(self) -> None:
+        if self.member.state.damage.is_found:
+            return
         self.log.info("starting initial corruption check")
         hashing = self._runtime.background.hashing
         error = await result_of(partial(check_before_start, self.member, self.peers.calls, hashing))
@@ -386,7 +390,7 @@ class Server:
         else:
             try:
                 backend.close()
-            except BackendFull as error:
+            except (BackendFull, BackendCorrupt) as error:
                 self.log.warn("final flush failed; the latest changes are only in the WAL", error=error)
         os.close(self.lock)
         if self._tracing is not None:

@@ -21,6 +21,7 @@ from .messages import (
     LOCAL_TYPES,
     RESPONSE_TYPES,
     ConfChange,
+    ConfChangeType,
     ConfState,
     Entry,
     EntryType,
@@ -156,6 +157,17 @@ class RawNode:
         core = self._core
         core.switch_configuration(change_configuration(core.tracker, change, core.log.last_index))
         return core.tracker.conf_state()
+
+    def adopt_configuration(self, conf_state: ConfState) -> None:
+        """Switch to the configuration of a later committed entry, as a restart with that state would."""
+        core = self._core
+        changes = [ConfChange(ConfChangeType.ADD_NODE, id_) for id_ in conf_state.voters]
+        changes += [ConfChange(ConfChangeType.ADD_LEARNER_NODE, id_) for id_ in conf_state.learners]
+        removed = set(core.tracker.progress_by_id).difference(conf_state.voters, conf_state.learners)
+        tracker = core.tracker
+        for change in changes + [ConfChange(ConfChangeType.REMOVE_NODE, id_) for id_ in sorted(removed)]:
+            tracker = change_configuration(tracker, change, core.log.last_index)
+        core.switch_configuration(tracker)
 
     def read_index(self, context: bytes) -> None:
         """Request the index that a linearizable read must wait for. The result arrives as a `ReadState`.

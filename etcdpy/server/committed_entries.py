@@ -90,9 +90,17 @@ class CommittedEntries:
     def skip_to(self, index: int) -> None:
         """Drop all queued entries, because a snapshot at `index` has replaced the state."""
         self.waiting.clear()
+        self.cover(index)
+
+    def cover(self, index: int) -> None:
+        """Continue with a new database, which already contains the entries up to `index`."""
         self._awaits_flush = False
         self._covered_index = index
-        if self._member.state.lessor.is_loading:
+        self.resume()
+
+    def resume(self) -> None:
+        """Continue applying entries and loading leases, if there are any."""
+        if self.waiting or self._member.state.lessor.is_loading:
             self._job.wake()
 
     def _step(self) -> bool:
@@ -114,12 +122,21 @@ class CommittedEntries:
         member, waiting = self._member, self.waiting
         if self._awaits_flush or member.state.lessor.is_loading:
             return False
+        if member.state.damage.is_found and (
+            member.state.damage.is_halted or self._background.repair.is_pulling
+        ):
+            return False
         started_at, first_index = member.clock(), member.applied_index
         try:
             while waiting and self.rows_left > 0 and self._apply(waiting[0]):
                 entry = waiting.popleft()
                 member.applied_index = entry.index
                 member.applied_term = entry.term
+        except Exception as error:
+            if not member.report_damage(error):
+                raise
+            member.halt()  # the entry stays first in the queue
+            return False
         finally:  # also runs if an entry fails, because the backend contains the earlier ones
             if member.applied_index > self._covered_index:
                 # During the replay after a restart, the backend is ahead of the applied index. The backend's

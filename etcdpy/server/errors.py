@@ -75,6 +75,14 @@ class Corrupt(ServerError):
     """The CORRUPT alarm is active."""
 
 
+class Damaged(ServerError):
+    """This member's database is damaged, and clients should use another member. etcd has no such error."""
+
+
+class DataLoss(ServerError):
+    """The request needs damaged data, and no healthy member is reachable. The message says which data."""
+
+
 class NotSupported(ServerError):
     """This member does not support the request. Clients receive Unimplemented."""
 

@@ -32,7 +32,7 @@ class ExceptionHandler:
     """The event loop's exception handler.
 
     Attributes:
-        member: the member to stop if an exception, for example in a client RPC, indicates database damage.
+        member: the member to tell if an exception, for example in a client RPC, indicates database damage.
     """
 
     def __init__(self, log: Logger) -> None:
@@ -44,7 +44,12 @@ class ExceptionHandler:
         """Log an uncaught exception. The event loop closes the connection that raised it."""
         error: Exception | None = context.get("exception")
         if not isinstance(error, MemoryError):
-            is_damage = self.member is not None and error is not None and self.member.fail_if_damaged(error)
+            member = self.member
+            is_damage = (
+                member is not None
+                and error is not None
+                and (member.report_damage(error) or member.fail_if_damaged(error))
+            )
             if not is_damage:
                 self._log.error(context["message"], error=error)
         elif self._reserve is None:

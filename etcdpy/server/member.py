@@ -31,6 +31,8 @@ from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.proposals import PendingProposal, PendingProposals, RequestIds, Result, ignore_result
 from etcdpy.server.quorum_contact import QuorumContact
 from etcdpy.state.auth import NO_USER, AuthInfo
+from etcdpy.state.mvcc.errors import Finding
+from etcdpy.storage.backend import BackendCorrupt, DamagedRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -366,12 +368,38 @@ class Member:
     def fail_if_damaged(self, error: Exception) -> bool:
         """Stop the member and return True if an error shows that the database is unreadable.
 
-        The error may also come from a client RPC.
+        This is for errors that have interrupted a change. Others go to `report_damage`.
         """
         damage = self.state.backend.explain(error)
         if damage is not None and not self.is_stopped:
             self.fail("failed to read the database", damage)
         return damage is not None
+
+    def report_damage(self, error: Exception) -> bool:
+        """Record the damage and return True if an error from a read shows that the database is damaged."""
+        damage = self.state.backend.explain(error)
+        if not isinstance(damage, BackendCorrupt):
+            return False
+        self.note_damage(Finding(str(damage), None, isinstance(damage, DamagedRecord)))
+        return True
+
+    def note_damage(self, finding: Finding) -> None:
+        """Record damage. `server.repair` acts on it at the next tick."""
+        damage, is_alone = self.state.damage, len(self.state.membership) == 1
+        if damage.add(finding):
+            member_log.found_damage(self.log, finding)
+        if is_alone:
+            damage.is_last_copy = True
+        elif not finding.is_record:
+            self.halt()  # reads do not notice this damage, so an entry could have a different result here
+
+    def halt(self) -> None:
+        """Stop applying entries and flushing, until the damaged database is replaced. Raft continues."""
+        state = self.state
+        assert state.damage.is_found, "a healthy member is halted"
+        state.damage.is_halted = True
+        state.backend.stop_writing()
+        state.lessor.demote()
 
     def fail(self, message: str, error: Exception) -> None:
         """Stop this member after a fatal error. Later errors are ignored as consequences of the first."""

@@ -14,6 +14,7 @@ from etcdpy.foundation.durations import duration_text
 if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.raft.messages import SoftState
+    from etcdpy.state.mvcc.errors import Finding
 
 
 def failed(log: Logger, message: str, error: Exception) -> None:
@@ -43,3 +44,8 @@ def quota_exceeded(log: Logger, quota_bytes: int) -> None:
         quota_size_bytes=quota_bytes,
         error="etcdserver: no space",
     )
+
+
+def found_damage(log: Logger, finding: Finding) -> None:
+    key = {} if finding.key is None else {"key": finding.key.decode(errors="backslashreplace")}
+    log.error("found damage in the database", reason=finding.reason, **key)

@@ -16,9 +16,12 @@ from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.raft.errors import LogDiverged
+from etcdpy.raft.messages import Message as RaftMessage
+from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.membership_changes import NOT_READY
+from etcdpy.server.repair.damage import REPAIR_CONTEXT
 from etcdpy.server.report.status import versions_json
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.auth import NO_USER, AuthError
@@ -30,7 +33,6 @@ from etcdpy.state.mvcc import Compacted, FutureRevision
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.raft.messages import Message as RaftMessage
     from etcdpy.server.proposals import Response, Result
     from etcdpy.server.runtime import Runtime
     from etcdpy.state.mvcc import HashKV
@@ -62,6 +64,7 @@ class PeerApi:
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
         self.history = member.history
+        self._repairing: set[int] = set()  # the members to which a database is being sent for a repair
 
     # Raft.
 
@@ -88,6 +91,7 @@ class PeerApi:
         """Report to Raft whether a snapshot has reached a member."""
         member, transfers = self.member, self._runtime.background.transfers
         transfers.running -= 1
+        self._repairing.discard(member_id)
         if ok:
             transfers.sent_at = member.clock()
             # After installing a snapshot that covers more than 5000 entries, an etcd member rejects all
@@ -96,6 +100,32 @@ class PeerApi:
             member.propose_empty()
         member.run(lambda: member.node.report_snapshot(member_id, ok))
         member.wakeup.wake()
+
+    def received_snapshot(self, message: RaftMessage, history_id: int) -> None:
+        """Pass on a snapshot message whose database has been stored: to Raft, or to the repair."""
+        assert message.snapshot is not None, message
+        if message.context == REPAIR_CONTEXT:
+            self._runtime.background.repair.receive(message.snapshot)
+        else:
+            self.history.offer(message.snapshot.index, history_id)
+            self.step(message)
+
+    def wants_snapshot(self, message: RaftMessage) -> bool:
+        """Whether the database of a snapshot message should be stored."""
+        repair = self._runtime.background.repair
+        return (
+            message.to == self.member_id
+            and not self.is_removed(message.from_)
+            and (message.context != REPAIR_CONTEXT or (repair.is_pulling and repair.received is None))
+        )
+
+    def repair_message(self, member_id: int, index: int) -> RaftMessage | None:
+        """Handle POST /etcdpy/repair. Return the snapshot message to send, or None if none is due."""
+        member = self.member
+        if member_id in self._repairing or member.state.damage.is_found or member.applied_index < index:
+            return None
+        self._repairing.add(member_id)
+        return RaftMessage(MessageType.SNAP, to=member_id, from_=self.member_id, context=REPAIR_CONTEXT)
 
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member has been permanently removed from the cluster."""

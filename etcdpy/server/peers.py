@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.raft.messages import Message
     from etcdpy.server.proposals import Done
+    from etcdpy.server.repair.damage import Health
     from etcdpy.server.space_report import SpaceReport
     from etcdpy.state.cluster.version import Version
 
@@ -73,6 +74,12 @@ class PeerRequests(Protocol):
         Args:
             needs_size: whether to fall back to `/metrics` for peers that do not serve reports.
         """
+
+    def fetch_health(self, done: Callable[[Mapping[int, Health | None]], None]) -> None:
+        """Call `done` with the state of each peer's database, or None for a peer that did not respond."""
+
+    def request_database(self, member_id: int, index: int) -> None:
+        """Ask a peer to upload its database for a repair, if it has applied the entries up to `index`."""
 
 
 class Peers(Protocol):

@@ -109,6 +109,15 @@ class Databases(Protocol):
     def open(self, metrics: BackendMetrics | None = None) -> Backend:
         """Open or create the database. Pass `metrics` to keep using existing counters."""
 
+    def open_stand_in(self) -> Backend:
+        """Open an empty database that has no file of its own, and leave the member's database untouched."""
+
+    def keep_damaged(self) -> None:
+        """Keep the database under another name when `install` replaces it, if that is possible."""
+
+    def drop_damaged(self) -> None:
+        """Remove the database that `keep_damaged` has kept, if any."""
+
     def install(self, index: int) -> None:
         """Replace the database with the one received in the snapshot at `index`. It must be closed first.
 

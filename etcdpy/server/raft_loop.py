@@ -106,6 +106,7 @@ class RaftLoop:
         elif (
             message.type is MessageType.APP
             and len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+            and self._background.repair.received is None  # a repair needs the log up to its database
         ):
             return  # drop it; the leader will resend the entries
         else:
@@ -266,6 +267,22 @@ class RaftLoop:
         member.metrics.installing_snapshot = 0
         member.applied_index, member.applied_term = snapshot.index, snapshot.term
         self.committed.skip_to(snapshot.index)
+        self._state_replaced()
+
+    def repair_state(self, head: Snapshot) -> None:
+        """Replace a damaged state with a received database, and keep the log.
+
+        As after a restart, the database may be ahead of the applied index.
+        """
+        member = self._member
+        member.state = self._install_snapshot(head)
+        self.committed.cover(head.index)
+        member.node.adopt_configuration(member.state.membership.conf_state())
+        member.propose_empty()  # a leader manages lease expiry again once it has applied this entry
+        self._state_replaced()
+
+    def _state_replaced(self) -> None:
+        member = self._member
         member.refresh_configuration()
         self._background.state_replaced()
         self._peers.reset_peers()

@@ -86,6 +86,10 @@ class Runtime:
         self.raft_loop = self.loop_type(
             member, tasks, storage, disk, transport, peers, self._install_snapshot, loop.call_soon
         )
+        tasks.repair.install, tasks.repair.resume = (
+            self.raft_loop.repair_state,
+            self.raft_loop.committed.resume,
+        )
         space = tasks.space
         self.snapshots = SnapshotSender(member, loop, platform.worker, lambda: space.volumes.writable_bytes)
         changes = Reconfiguration(member, peers.transport, lambda: platform.unix_ns() // NS_PER_S)
@@ -148,6 +152,10 @@ class Runtime:
         old = member.state
         self.snapshots.state_replaced()
         old.backend.abandon()
+        if old.damage.is_found:
+            databases.keep_damaged()
+            # The skipped entries may have changed passwords. `AuthStore` enables the tokens again.
+            self._platform.tokens.disable()
         try:
             databases.install(snapshot.index)
             with explained(old.backend.path):
@@ -162,5 +170,7 @@ class Runtime:
         member.log.info(
             "applied snapshot", **{"snapshot-index": snapshot.index, "revision": state.store.revision}
         )
+        if old.damage.is_found:
+            member.log.warn("repaired the database", index=snapshot.index)
         self.api.state = state
         return state

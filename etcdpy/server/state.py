@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
     from etcdpy.server.extension import Extension
+    from etcdpy.server.repair.damage import Damage
     from etcdpy.state.auth import AuthStore
     from etcdpy.state.cluster.membership import Membership
     from etcdpy.state.lease import Lessor
@@ -34,3 +35,4 @@ class State:
     extension: Extension
     auth: AuthStore
     permissions: PermissionChecks
+    damage: Damage

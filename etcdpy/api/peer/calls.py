@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
+from etcdpy.server.repair.damage import DAMAGE_PATH, REPAIR_PATH, Health
 from etcdpy.server.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version
@@ -32,6 +33,7 @@ T = TypeVar("T")
 
 VERSION_TIMEOUT_S = 2.0
 SPACE_TIMEOUT_S = 2.0
+REPAIR_TIMEOUT_S = 2.0
 METRICS_BYTES_MAX = 16 << 20
 # Hashing a large store is slow.
 HASH_TIMEOUT_S = 60.0
@@ -127,6 +129,29 @@ class PeerCalls(LeaderRequests):
         """Request /etcdpy/space from each peer. With `needs_size`, fall back to /metrics for the size."""
         self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
+    def fetch_health(self, done: Callable[[Mapping[int, Health | None]], None]) -> None:
+        """Request /etcdpy/damage from each peer."""
+        ask = partial(
+            self._client.request, "GET", path=DAMAGE_PATH, headers=self._headers, seconds=REPAIR_TIMEOUT_S
+        )
+        self._spawn(
+            self._collect(lambda peer: try_urls(self._client, peer.peer_urls, ask, _parse_health), done)
+        )
+
+    def request_database(self, member_id: int, index: int) -> None:
+        """Post to /etcdpy/repair. The caller repeats the request until the database arrives."""
+        source = self._member.state.membership.get(member_id)
+        ask = partial(
+            self._client.request,
+            "POST",
+            path=REPAIR_PATH,
+            body=f"{self._member.member_id} {index}".encode(),
+            headers=self._headers,
+            seconds=REPAIR_TIMEOUT_S,
+        )
+        if source is not None:
+            self._spawn(try_urls(self._client, source.peer_urls, ask, lambda status, _: status))
+
     async def _collect(
         self,
         fetch: Callable[[MemberRecord], Coroutine[object, object, T | None]],
@@ -174,6 +199,12 @@ class PeerCalls(LeaderRequests):
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _parse_health(status: int, body: bytes) -> Health | None:
+    if status == 404:
+        return Health.UNKNOWN
+    return Health.__members__.get(body.decode()) if status == 200 else None
 
 
 async def try_urls(

@@ -41,6 +41,7 @@ from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.descriptors import peer_connections_max
 from etcdpy.server.history import is_foreign
+from etcdpy.server.repair.damage import DAMAGE_PATH, REPAIR_PATH
 from etcdpy.server.snapshots import BadSnapshot
 from etcdpy.server.space_report import SPACE_PATH
 from etcdpy.state.cluster.founding import FOUNDING_PATH
@@ -84,6 +85,8 @@ class PeerListener:
             "/leases/internal": ("POST", self._leases_internal),
             renewal_batches.PATH: ("POST", self._renewal_batch),
             SPACE_PATH: ("GET", self._space),
+            DAMAGE_PATH: ("GET", self._damage),
+            REPAIR_PATH: ("POST", self._repair),
             FOUNDING_PATH: ("GET", self._founding),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
@@ -229,10 +232,32 @@ class PeerListener:
     async def _founding(self, request: Request) -> Response | None:
         return Response(200, self._local_member.founding_json(), JSON)
 
-    async def _space(self, request: Request) -> Response | None:
+    def _check_cluster(self, request: Request) -> None:
         if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":
             raise Refused(412, "cluster ID mismatch")
+
+    async def _space(self, request: Request) -> Response | None:
+        self._check_cluster(request)
         return Response(200, self._local_member.space_json(), JSON)
+
+    async def _damage(self, request: Request) -> Response | None:
+        self._check_cluster(request)
+        return Response(200, self._local_member.member.state.damage.health.name)
+
+    async def _repair(self, request: Request) -> Response | None:
+        """Upload the database to the member's own URL, so that the caller of this route never gets data."""
+        self._check_cluster(request)
+        try:
+            member_id, index = map(int, (await request.body.read(SMALL_BODY_BYTES_MAX)).split())
+        except ValueError as error:
+            raise Refused(400, "error unmarshalling request") from error
+        remote = self._transport.find(member_id)
+        if remote is None or member_id not in self._local_member.member.state.membership:
+            raise Refused(404, "error sender not found")
+        message = self._local_member.repair_message(member_id, index)
+        if message is not None:
+            remote.send(message)
+        return Response(204)
 
     async def _hash_kv(self, request: Request) -> Response | None:
         cluster = request.headers.get(CLUSTER_ID)

@@ -126,6 +126,9 @@ class LocalMemberAdapter(LocalMember):
 
         self._runtime.snapshots.open(done, is_for_follower=True)
         file = await made
+        if self.member.state.damage.is_found:
+            file.close()
+            raise OSError("the database is damaged")
         return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 
     async def receive_snapshot(
@@ -133,7 +136,7 @@ class LocalMemberAdapter(LocalMember):
     ) -> None:
         """Store the received database in our format before Raft processes the message."""
         snapshot, member = message.snapshot, self.member
-        if snapshot is None or message.to != self.member_id or self.is_removed(message.from_):
+        if snapshot is None or not self.wants_snapshot(message):
             raise BadSnapshot("not for this member")
         fields = {"from": f"{message.from_:x}", "snapshot-index": snapshot.index}
         member.log.info("receiving database snapshot", **fields)
@@ -143,5 +146,4 @@ class LocalMemberAdapter(LocalMember):
         member.log.info("received and saved database snapshot", **fields, bytes=size)
         if is_foreign(self.history.id, history_id):
             raise Refused(412, HISTORY_MISMATCH)
-        self.history.offer(snapshot.index, history_id)
-        self.step(message)
+        self.received_snapshot(message, history_id)

@@ -18,8 +18,11 @@ from etcdpy.server.background.publishing import Publishing
 from etcdpy.server.background.raft_snapshots import RaftSnapshots
 from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.proposals import ignore_result
+from etcdpy.server.repair.repair import Repair
 from etcdpy.server.snapshots.sending import SnapshotTransfers
 from etcdpy.server.space.space import Space
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
@@ -69,6 +72,7 @@ class BackgroundTasks:
             member.state.hub, scheduler, member.clock, timer, member.metrics.watching
         )
         self.catch_up = CatchUp(member.node, storage, scheduler, member.wakeup.wake, member.log)
+        self.repair = Repair(member, peers.calls, platform, layout(member.config).wal_dir)
         self._leases = LeaseExpiry(member, timer)
         self._versions = VersionMonitor(member, peers.calls)
         self._snapshots = RaftSnapshots(
@@ -78,8 +82,11 @@ class BackgroundTasks:
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once per heartbeat interval."""
         member = self._member
-        self.publishing.maybe_publish()
+        self.repair.tick(now)
         member.history.tick(now)
+        if member.state.damage.is_halted or self.repair.is_pulling:
+            return
+        self.publishing.maybe_publish()
         self.force_flag.tick(now, len(member.state.membership))
         self._versions.tick(now)
         self.corruption.tick(now)
@@ -132,7 +139,12 @@ class BackgroundTasks:
 
     def _maybe_flush(self, now: float) -> None:
         backend = self._member.state.backend
-        if backend.failure is not None:
+        if self._member.state.damage.is_halted:
+            return
+        if isinstance(backend.failure, BackendCorrupt):
+            self._member.report_damage(backend.failure)
+            self._member.halt()
+        elif backend.failure is not None:
             # Exit, or the unflushed batch would grow without limit. Every entry is safe in the WAL.
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):

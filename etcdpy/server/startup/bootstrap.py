@@ -22,6 +22,7 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.config import Config as RaftConfig
 from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.raft.raw_node import RawNode
+from etcdpy.server import member_log
 from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
@@ -31,6 +32,8 @@ from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
 from etcdpy.server.platform import DEFAULT_LIMITS
+from etcdpy.server.repair.damage import Damage
+from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.state import State
@@ -40,9 +43,10 @@ from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage import bolt, wal
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import BackendCorrupt, Bucket, explained
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -72,6 +76,10 @@ HEAD_BYTES = 64
 
 class DataDirectoryError(Exception):
     """The data directory cannot be used. The message gives the reason."""
+
+
+class LostDatabase(DataDirectoryError):
+    """The database is missing, or older than the Raft snapshot, so the log cannot bring it up to date."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,13 +224,13 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     snapshot_files.remove_temporary_files()
     snapshot, wal_log, recovered = _open_log(config, files, limits, snapshot_files)
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
-    backend = _open_backend_at(databases, snapshot_index)
     identity = _identity(recovered.metadata)
-    _check_identity(identity, backend, where)
-    if backend.get(Bucket.META, STORAGE_VERSION) is not None:
-        # Left by `etcdpyutl migrate` or an etcd snapshot. A running member uses the cluster version instead.
-        backend.delete(Bucket.META, STORAGE_VERSION)
-    state = build_state(config, backend, platform)
+    try:
+        state = _open_state(config, platform, identity, snapshot_index)
+    except (BackendCorrupt, LostDatabase) as error:
+        state = _stand_in_state(config, platform, snapshot, recovered, error)
+        member_log.found_damage(log, state.damage.findings[0])
+    backend = state.backend
     _check_version(state)
     is_alone = state.membership.conf_state().voters == [identity.member_id]
     if is_alone or config.force_new_cluster:
@@ -261,6 +269,46 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     history = _open_history(where, files, log, snapshot, recovered, backend)
     force_flag = ForceFlag(config, files, where.wal_dir, log)
     return MemberParts(identity, node, state, storage, history, force_flag)
+
+
+def _open_state(config: Config, platform: Platform, identity: Identity, snapshot_index: int) -> State:
+    """Open the database and load the state. Raises BackendCorrupt and LostDatabase."""
+    backend = _open_backend_at(platform.databases, snapshot_index)
+    try:
+        with explained(backend.path):
+            backend.check_buckets()
+            _check_identity(identity, backend, layout(config))
+            if backend.get(Bucket.META, STORAGE_VERSION) is not None:
+                # Left by `etcdpyutl migrate` or an etcd snapshot. A member uses the cluster version instead.
+                backend.delete(Bucket.META, STORAGE_VERSION)
+            return build_state(config, backend, platform)
+    except BackendCorrupt:
+        backend.abandon()
+        raise
+
+
+def _stand_in_state(
+    config: Config,
+    platform: Platform,
+    snapshot: WireSnapshot | None,
+    recovered: wal.Recovered,
+    error: Exception,
+) -> State:
+    """Return a halted state that waits for a repair. If no repair is possible, raise `error` with advice."""
+    if config.auto_maintenance and not config.force_new_cluster:
+        backend = platform.databases.open_stand_in()
+        if len(fill_stand_in(backend, snapshot, recovered, config.max_learners)) > 1:
+            state = build_state(config, backend, platform)
+            state.damage.add(Finding(str(error)))
+            state.damage.is_halted = True
+            backend.stop_writing()
+            return state
+        backend.abandon()
+    kind = LostDatabase if isinstance(error, LostDatabase) else BackendCorrupt
+    raise kind(
+        f"{error}. Remove this member from the cluster and add it again with an empty data directory, or "
+        "restore it from a snapshot"
+    ) from error
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
@@ -349,14 +397,23 @@ def has_data(config: Config) -> bool:
 
 def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
     """Open the database. If it is older than the Raft snapshot, install the received database first."""
-    backend = databases.open()
+    try:
+        backend = databases.open()
+    except BackendCorrupt as damage:
+        try:  # the member may have stopped while a snapshot was replacing the damaged database
+            databases.install(snapshot_index)
+        except OSError:
+            databases.clean()
+            raise damage from None
+        backend = databases.open()
     if backend.consistent_index < snapshot_index:
         index = backend.consistent_index
         backend.abandon()
         try:
             databases.install(snapshot_index)
         except OSError as error:
-            raise DataDirectoryError(
+            databases.clean()
+            raise LostDatabase(
                 "failed to recover v3 backend from snapshot: failed to find database snapshot file; the "
                 f"backend is at index {index}, before the raft snapshot at {snapshot_index}: {error}"
             ) from error
@@ -408,7 +465,18 @@ def build_state(
         stores_checkpoints=config.features["LeaseCheckpointPersist"],
     )
     return State(
-        backend, store, hub, lessor, alarms, membership, quota, applier, extension, auth, permissions
+        backend,
+        store,
+        hub,
+        lessor,
+        alarms,
+        membership,
+        quota,
+        applier,
+        extension,
+        auth,
+        permissions,
+        Damage(),
     )
 
 

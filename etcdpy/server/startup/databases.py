@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage.backend import Backend
+from etcdpy.storage.backend.environment import remove_file
 from etcdpy.storage.backend.residency import Residency
 
 if TYPE_CHECKING:
@@ -21,6 +23,8 @@ if TYPE_CHECKING:
 
 # How long startup waits for a cold database file to load into memory. The rest loads in the background.
 WARMING_S_MAX = 5.0
+STAND_IN_NAME = "db.stand-in"
+DAMAGED_NAME = "db.damaged"
 
 
 class DatabaseFiles:
@@ -69,6 +73,23 @@ class DatabaseFiles:
         if self._is_starting:
             raise error
         self._log.warn("database is not completely locked in memory", error=str(error))
+
+    def open_stand_in(self) -> Backend:
+        path = self.path.with_name(STAND_IN_NAME)
+        remove_file(path)
+        backend = Backend.open(path, sync=False)
+        remove_file(path)
+        self._is_starting = False
+        return backend
+
+    def keep_damaged(self) -> None:
+        with suppress(OSError):
+            self.drop_damaged()
+            self.path.with_name(DAMAGED_NAME).hardlink_to(self.path)
+
+    def drop_damaged(self) -> None:
+        with suppress(OSError):
+            self.path.with_name(DAMAGED_NAME).unlink()
 
     def install(self, index: int) -> None:
         self.received.install(index, self.path)

@@ -1,5 +1,20 @@
 """Errors of the multi-version store."""
 
+from typing import NamedTuple
+
+
+class Finding(NamedTuple):
+    """One piece of damage in a database.
+
+    Attributes:
+        key: the user key that it affects, if known.
+        is_record: whether only a record is damaged. Every read of that record notices it.
+    """
+
+    reason: str
+    key: bytes | None = None
+    is_record: bool = False
+
 
 class MvccError(Exception):
     """Base class of the store's errors."""

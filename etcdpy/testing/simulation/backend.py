@@ -231,6 +231,9 @@ class MemoryBackend:
     def explain(self, error: Exception) -> None:
         """Return None, because an in-memory database cannot be the cause of an error."""
 
+    def check_buckets(self) -> None:
+        """Do nothing, because the small buckets are never damaged."""
+
     def stop_writing(self) -> None:
         """Do nothing, because the simulation ends when a member fails."""
 

@@ -292,6 +292,17 @@ class SimDatabases:
         process.covered_index = backend.consistent_index
         return cast("Backend", backend)
 
+    def open_stand_in(self) -> Backend:
+        """Open an empty database that is not the machine's."""
+        process = self._process
+        process.backend = MemoryBackend(Database(), process.flush_later, process.world.store_checker.record)
+        return cast("Backend", process.backend)
+
+    def keep_damaged(self) -> None:
+        """Do nothing, because nobody examines a simulated database."""
+
+    drop_damaged = keep_damaged
+
     def install(self, index: int) -> None:
         """Install a received database. Clear its identity, so that the member can write its own identity."""
         if index not in self._machine.received:

@@ -142,5 +142,4 @@ class SimLocalMember(LocalMember):
         if self.member.state.applier.is_busy:
             self._world.events["snapshot during a large entry"] += 1
         self._process.machine.received[message.snapshot.index] = received
-        self.history.offer(message.snapshot.index, history_id)
-        self.step(message)
+        self.received_snapshot(message, history_id)

@@ -1,0 +1,169 @@
+"""Replaces a damaged database with that of a healthy member, outside of Raft.
+
+Raft's own snapshots cannot do this: a member ignores a snapshot that its log covers, and discards its log for
+any other. So the damaged member asks a healthy one, which need not be the leader, to upload a snapshot with a
+special mark. It applies no entries meanwhile, so that the database cannot be older than what it has served.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.server.repair.damage import Health
+from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+    from pathlib import Path
+
+    from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.member import Member
+    from etcdpy.server.peers import PeerRequests
+    from etcdpy.server.platform import Platform
+
+POLL_INTERVAL_S = 0.5
+# How long a received database waits for this member's log to reach it.
+LOG_WAIT_S = 30.0
+REPLACE = "remove this member from the cluster, and add it again with an empty data directory"
+RESTORE = "delete or overwrite the damaged keys and compact, or restore from a snapshot or a backup"
+
+
+class Repair:
+    """The repair task of one member. It does nothing until damage is found.
+
+    Attributes:
+        obstacle: why the damage is not being repaired, and what the operator can do. Empty if it is.
+        is_pulling: whether a database has been requested. No entries are applied meanwhile.
+        received: the head of the database that has arrived, until it is installed.
+        install: replaces the database with the received one. `Runtime` sets it.
+        resume: continues applying entries. `Runtime` sets it.
+    """
+
+    install: Callable[[Snapshot], None]
+    resume: Callable[[], None]
+
+    def __init__(self, member: Member, calls: PeerRequests, platform: Platform, wal_dir: Path) -> None:
+        self._member = member
+        self._calls = calls
+        self._databases = platform.databases
+        self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
+        self.obstacle = ""
+        self.is_pulling = self._is_polling = self._was_short_of_disk = False
+        self.received: Snapshot | None = None
+        self._source = 0
+        self._poll_at = self._received_at = 0.0
+
+    @property
+    def repairs(self) -> int:
+        """The number of repairs in the last day."""
+        return len(self._log.recent())
+
+    def tick(self, now: float) -> None:
+        """Take the next step of a repair. Called once per heartbeat interval."""
+        member = self._member
+        if member.is_short_of_disk and not self._was_short_of_disk:
+            self._databases.drop_damaged()
+        self._was_short_of_disk = member.is_short_of_disk
+        if not member.state.damage.is_found:
+            self.obstacle = ""
+            self._stop_pulling()
+        elif self.received is not None:
+            self._maybe_install(self.received, now)
+        elif now >= self._poll_at and not self._is_polling:
+            self._is_polling = True
+            self._calls.fetch_health(self._polled)
+
+    def _polled(self, reports: Mapping[int, Health | None]) -> None:
+        member, damage = self._member, self._member.state.damage
+        self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
+        if member.is_stopped or not damage.is_found or self.received is not None:
+            return
+        health = {member_id: state for member_id, state in reports.items() if state is not None}
+        damage.is_last_copy = all(state >= Health.DAMAGED for state in health.values())
+        self._maybe_hand_over(health)
+        sources = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
+        obstacle = self._find_obstacle(has_source=bool(sources))
+        if obstacle:
+            if obstacle != self.obstacle:
+                member.log.error("the damaged database is not being repaired", reason=obstacle)
+            self._stop_pulling()
+        else:
+            self._pull(sources)
+        self.obstacle = obstacle
+
+    def _maybe_hand_over(self, health: Mapping[int, Health]) -> None:
+        """Transfer the leadership to the healthiest voter, if that is healthier than this member."""
+        member, node = self._member, self._member.node
+        if not node.is_leader_without_transfer:
+            return
+        followers = node.status().progress_by_id
+        ranked = [
+            (state, -followers[member_id].match, member_id)
+            for member_id, state in health.items()
+            if member_id in node.conf_state.voters and state < member.state.damage.health
+        ]
+        if ranked:
+            target = min(ranked)[2]
+            member.log.warn("handing over the leadership because of damage", transferee=f"{target:x}")
+            member.transfer_leadership(target, lambda _: None)
+
+    def _find_obstacle(self, *, has_source: bool) -> str:
+        member = self._member
+        if member.state.damage.is_last_copy:
+            if member.state.damage.is_halted:
+                return "no healthy member is reachable: start one, or restore from a snapshot or a backup"
+            return f"no healthy member is reachable: start one, {RESTORE}"
+        if not member.config.auto_maintenance:
+            return f"--auto-maintenance is off: restart with it, or {REPLACE}"
+        if not has_source:
+            return f"etcd and earlier releases of etcdpy cannot send their database: {REPLACE}"
+        if self.repairs >= REPAIRS_MAX:
+            return (
+                f"it was repaired {REPAIRS_MAX} times within a day: check the disk and the memory, then "
+                f"delete {self._log.path}"
+            )
+        return ""
+
+    def _pull(self, sources: list[int]) -> None:
+        """Request a database. The source ignores the request while it is sending, so this also retries."""
+        member = self._member
+        if self._source not in sources:
+            # Prefer a follower, to spare the leader.
+            self._source = min(sources, key=lambda member_id: member_id == member.leader_id)
+            self._databases.drop_damaged()
+            member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
+        self.is_pulling = True
+        self._calls.request_database(self._source, self._oldest_index())
+
+    def _oldest_index(self) -> int:
+        """Return the lowest index that a new database may have. It is never below a Raft snapshot."""
+        return max(self._member.applied_index, self._member.state.backend.consistent_index)
+
+    def _stop_pulling(self) -> None:
+        if self.is_pulling:
+            self.is_pulling, self.received, self._source = False, None, 0
+            self.resume()
+
+    def receive(self, head: Snapshot) -> None:
+        """Accept a database that has been converted and synced. It is installed on a later tick."""
+        if self.is_pulling and self.received is None:
+            self.received, self._received_at = head, self._member.clock()
+
+    def _maybe_install(self, head: Snapshot, now: float) -> None:
+        member, node = self._member, self._member.node
+        is_recent = head.index >= self._oldest_index()
+        # An equal term proves that the database was built from the same entries that this member has saved.
+        is_in_log = head.index <= node.saved_index and node.term_at(head.index) == head.term
+        if node.has_unsaved_snapshot:  # it will replace the database
+            return
+        if is_recent and is_in_log:
+            try:
+                self._log.add()
+            except OSError as error:
+                member.log.warn("failed to record a repair", error=error)
+            self.install(head)
+            self._stop_pulling()
+        elif not is_recent or now - self._received_at > LOG_WAIT_S:
+            member.log.warn("the database for the repair does not match the log", index=head.index)
+            self.received = None
+            self._databases.clean(min(head.index, node.commit))

@@ -1,0 +1,40 @@
+"""Limits the rate of repairs, because a disk or memory that keeps failing needs a person."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.storage import wal
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+# The file in the WAL directory that lists the Unix times of the recent repairs.
+REPAIRS_NAME = "repairs"
+REPAIRS_MAX = 3
+PERIOD_S = 24 * 3600
+NS_PER_S = 1_000_000_000
+
+
+class RepairLog:
+    """The times of a member's recent repairs. They survive restarts, and deleting the file forgets them."""
+
+    def __init__(self, files: wal.Files, wal_dir: Path, unix_ns: Callable[[], int]) -> None:
+        self._files = files
+        self._unix_ns = unix_ns
+        self.path = wal_dir / REPAIRS_NAME
+
+    def recent(self) -> list[int]:
+        """Return the times of the repairs in the last `PERIOD_S`."""
+        try:
+            words = self._files.read(self.path).split()
+        except OSError:
+            return []
+        now = self._unix_ns() // NS_PER_S
+        return [int(word) for word in words if word.isdigit() and abs(now - int(word)) < PERIOD_S]
+
+    def add(self) -> None:
+        """Record a repair. Raises OSError."""
+        times = [*self.recent(), self._unix_ns() // NS_PER_S]
+        wal.replace_file(self._files, self.path, "".join(f"{time}\n" for time in times).encode())

@@ -1,0 +1,40 @@
+"""The database of a member that cannot open its own: it has only the membership, and is never written.
+
+With it the member can reach its peers, vote and acknowledge entries until it is repaired.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from etcdpy.raft import codec as raft_codec
+from etcdpy.state.cluster.member import MalformedMember
+from etcdpy.state.cluster.membership import Membership, MembershipError
+from etcdpy.state.cluster.v2_format import load_store
+
+if TYPE_CHECKING:
+    from etcdpy.proto.raft_pb2 import Snapshot
+    from etcdpy.storage import wal
+    from etcdpy.storage.backend import Backend
+
+
+def fill_stand_in(
+    backend: Backend, snapshot: Snapshot | None, recovered: wal.Recovered, learners_max: int
+) -> Membership:
+    """Write the membership as of the saved commit index to an empty backend, and return it."""
+    membership = Membership(backend, learners_max=learners_max)
+    if snapshot is not None:
+        if not snapshot.data:
+            return membership
+        membership.replace(load_store(snapshot.data))
+        backend.set_consistent(snapshot.metadata.index, snapshot.metadata.term)
+    commit = 0 if recovered.hard_state is None else recovered.hard_state.commit
+    for entry in raft_codec.decode_entries(recovered.encoded):
+        if entry.index > commit:
+            break
+        if entry.type:  # NORMAL is 0
+            with suppress(MembershipError, MalformedMember):  # every member has rejected such a change
+                membership.apply(raft_codec.decode_conf_change(entry.data))
+        backend.set_consistent(entry.index, entry.term)
+    return membership
