@@ -17,6 +17,8 @@ _NODE_BYTES: Final = 10
 # Number of rows sampled to estimate the size of a bucket's changes.
 _SAMPLE_ROWS: Final = 2048
 # Buckets that are written in random key order.
+# A row of SUMS, with its node.
+_SUM_BYTES: Final = 32
 _SCATTERED: Final = (Bucket.INDEX, Bucket.ATTACHMENTS, Bucket.LEASE)
 
 
@@ -54,6 +56,7 @@ def estimate_growth(
             added += _added_bytes(overlay.values, len(overlay.values), page_bytes)
             if overlay.shelved:  # sample a large entry separately: later entries have different row sizes
                 added += _added_bytes(overlay.parts()[0], overlay.shelved, page_bytes)
+        added += len(batch.overlays[Bucket.KEY]) * _SUM_BYTES
         for bucket in _SCATTERED:  # skips shelved keys, which are usually adjacent and share pages
             copied += min(len(batch.values[bucket]) * page_bytes, reader.table_bytes(bucket))
     # Subtract what the running flush has already added to the file.

@@ -80,8 +80,10 @@ class Transaction:
         txn, buckets, removed_bytes = self._txn, self._database.buckets, 0
         rows: list[Row] = []
         for key in keys:
-            assert len(key) <= CHUNK, f"a revision of {len(key)} bytes"
             value = values[key]
+            if len(key) > CHUNK:
+                assert value is None, f"a revision of {len(key)} bytes"
+                continue
             if value is not None:
                 rows.append((key, value))
                 continue

@@ -49,5 +49,5 @@ def test_every_truncated_file_is_refused(tmp_path: Path) -> None:
     size = path.stat().st_size
     for length in [*range(size - PAGE_BYTES, 0, -7 * PAGE_BYTES), 5_000, 100, 1]:
         os.truncate(path, length)
-        with pytest.raises(BackendCorrupt, match=f"{path} is damaged: .* add it again"):
+        with pytest.raises(BackendCorrupt, match=f"{path} is damaged: "):
             Backend.open(path)

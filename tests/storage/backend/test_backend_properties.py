@@ -63,6 +63,7 @@ class BackendMachine(RuleBasedStateMachine):
 
     @rule(bucket=BUCKETS, key=KEYS, value=st.binary(max_size=4))
     def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
+        key = key[:CHUNK] if bucket is Bucket.KEY else key  # revisions are short
         self.backend.put(bucket, key, value)
         self.model[bucket][key] = value
 
