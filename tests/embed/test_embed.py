@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import socket
 import threading
 from pathlib import Path
 
@@ -98,7 +99,10 @@ def test_members_reach_each_other_over_unix_sockets(tmp_path: Path) -> None:
                 async with AsyncClient(server.client_urls) as client:
                     await client.put("k", server.config.name)
             await servers[0].stop()
-            assert (tmp_path / "a.sock").is_socket(), "the socket file must remain, as after a kill"
+            # A kill leaves the socket file behind. After a stop, that depends on the version of Python.
+            (tmp_path / "a.sock").unlink(missing_ok=True)
+            with socket.socket(socket.AF_UNIX) as leftover:
+                leftover.bind(str(tmp_path / "a.sock"))
             servers[0] = await embed.start(settings("a"), Logger.silent())
             async with AsyncClient(servers[0].client_urls) as client:
                 response = await client.get("k")
