@@ -11,7 +11,7 @@
     apply/                      applies one entry to the state
     background/                 periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks
     disk/                       writes the Raft log
-    repair/                     finds damage in the database, and repairs it from another member
+    repair/, damage             finds damage in the database, and repairs it from another member
     report/                     metrics and status; the counts are kept in `counters`
     snapshots/                  sends and receives the database
     space/                      the quota, full disks and defragmentation

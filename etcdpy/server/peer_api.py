@@ -19,9 +19,9 @@ from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Message as RaftMessage
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
+from etcdpy.server.damage import REPAIR_CONTEXT
 from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.membership_changes import NOT_READY
-from etcdpy.server.repair.damage import REPAIR_CONTEXT
 from etcdpy.server.report.status import versions_json
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.auth import NO_USER, AuthError
@@ -125,7 +125,10 @@ class PeerApi:
         if member_id in self._repairing or member.state.damage.is_found or member.applied_index < index:
             return None
         self._repairing.add(member_id)
-        return RaftMessage(MessageType.SNAP, to=member_id, from_=self.member_id, context=REPAIR_CONTEXT)
+        # No leader has this term, so Raft would ignore the message if a downgraded member passed it on.
+        return RaftMessage(
+            MessageType.SNAP, to=member_id, from_=self.member_id, term=BOOTSTRAP_TERM, context=REPAIR_CONTEXT
+        )
 
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member has been permanently removed from the cluster."""

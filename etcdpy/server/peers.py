@@ -10,8 +10,8 @@ if TYPE_CHECKING:
 
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.raft.messages import Message
+    from etcdpy.server.damage import Health
     from etcdpy.server.proposals import Done
-    from etcdpy.server.repair.damage import Health
     from etcdpy.server.space_report import SpaceReport
     from etcdpy.state.cluster.version import Version
 

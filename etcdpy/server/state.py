@@ -10,8 +10,8 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.applier import Applier
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
+    from etcdpy.server.damage import Damage
     from etcdpy.server.extension import Extension
-    from etcdpy.server.repair.damage import Damage
     from etcdpy.state.auth import AuthStore
     from etcdpy.state.cluster.membership import Membership
     from etcdpy.state.lease import Lessor

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
-from etcdpy.server.repair.damage import DAMAGE_PATH, REPAIR_PATH, Health
+from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH, Health
 from etcdpy.server.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version

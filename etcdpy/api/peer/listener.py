@@ -39,9 +39,9 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
+from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH
 from etcdpy.server.descriptors import peer_connections_max
 from etcdpy.server.history import is_foreign
-from etcdpy.server.repair.damage import DAMAGE_PATH, REPAIR_PATH
 from etcdpy.server.snapshots import BadSnapshot
 from etcdpy.server.space_report import SPACE_PATH
 from etcdpy.state.cluster.founding import FOUNDING_PATH

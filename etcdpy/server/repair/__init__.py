@@ -1,11 +1,10 @@
 """Finds damage in the member's database, and replaces the database with that of a healthy member.
 
-    damage      what is known to be wrong, and whether the member still applies entries and serves clients
     repair      handing over the leadership, choosing a source, and accepting its database
     repair_log  the limit on the rate of repairs
     stand_in    the empty database of a member that cannot open its own
 
-The invariants are:
+What was found is recorded in `server.damage`. The invariants are:
 
 - Only the database is replaced. The member keeps its log, its vote and its id, and goes on voting.
 - An entry that needs damaged data is never skipped or failed. It waits for the repair.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.server.repair.damage import Health
+from etcdpy.server.damage import Health
 from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
 
 if TYPE_CHECKING:

@@ -27,12 +27,12 @@ from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
+from etcdpy.server.damage import Damage
 from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
 from etcdpy.server.platform import DEFAULT_LIMITS
-from etcdpy.server.repair.damage import Damage
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
