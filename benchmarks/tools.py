@@ -22,7 +22,7 @@ import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tests.support.scrape import scrape
 
@@ -31,14 +31,14 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from tests.support.pki import Authority
-
 RUN_SECONDS_MAX = 600
 # Exponent of h2load's flow-control windows: large enough for any response without window updates.
 H2LOAD_WINDOW_BITS = 30
 H2LOAD_LINE = re.compile(r"finished in ([0-9.]+)(us|ms|s|m), ([0-9.]+) req/s")
 H2LOAD_REQUESTS = re.compile(r"requests: (\d+) total, .* (\d+) succeeded")
 TLS = "https://"
+# The loopback addresses at which a `SecureCluster` serves TLS and metrics.
+TLS_HOST, HTTP_HOST = "127.0.0.2", "127.0.0.3"
 
 
 class ToolMissing(Exception):
@@ -61,11 +61,6 @@ class Load:
     client_cpu_s: float = 0
     server_cpu_start_s: float = 0
     """The processor time that the servers had used before the first call, if their process IDs were given."""
-
-
-def tls_flags(authority: Authority, endpoint: str) -> list[str]:
-    """Return flags with which a server accepts both TLS and plain connections on its client port."""
-    return [f"--listen-client-urls=http://{endpoint},{TLS}{endpoint}", *authority.server().server_flags]
 
 
 def build_loadgen() -> Path:
@@ -100,12 +95,7 @@ def run_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
 
 def try_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
     """Run `loadgen` like `run_loadgen`, but accept failed calls."""
-    flags = [f"-{name}={value}" for name, value in settings.items()]
-    command = [str(build_loadgen()), f"-endpoint={endpoint}", f"-op={operation}", *flags]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECONDS_MAX, check=False)
-    if done.returncode not in (0, 1) or not done.stdout:
-        raise RuntimeError(f"{' '.join(command)}: {done.stdout}{done.stderr}")
-    result = json.loads(done.stdout)
+    result = loadgen_result(endpoint, operation, **settings)
     return Load(
         result["count"],
         result["rate"],
@@ -116,6 +106,17 @@ def try_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
         result["client_cpu_s"],
         result["server_cpu_start_s"],
     )
+
+
+def loadgen_result(endpoint: str, operation: str, **settings: float | str) -> dict[str, Any]:
+    """Run `loadgen` like `try_loadgen`, and return all of its result."""
+    flags = [f"-{name}={value}" for name, value in settings.items()]
+    command = [str(build_loadgen()), f"-endpoint={endpoint}", f"-op={operation}", *flags]
+    timeout = RUN_SECONDS_MAX + float(settings.get("seconds", 0))
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
+    if done.returncode not in (0, 1) or not done.stdout:
+        raise RuntimeError(f"{' '.join(command)}: {done.stdout}{done.stderr[-2000:]}")
+    return dict(json.loads(done.stdout))
 
 
 def run_h2load(
@@ -166,7 +167,9 @@ def succeeded_calls(endpoint: str, path: str) -> int:
     """Return the number of successful calls of a method, from the server's metrics."""
     _, service, method = path.split("/")
     labels = {"grpc_service": service, "grpc_method": method, "grpc_type": "unary", "grpc_code": "OK"}
-    return int(scrape(endpoint.removeprefix(TLS)).value("grpc_server_handled_total", **labels))
+    return int(
+        scrape(endpoint.replace(TLS + TLS_HOST, HTTP_HOST)).value("grpc_server_handled_total", **labels)
+    )
 
 
 def grpc_frame(request: Message) -> bytes:
@@ -178,6 +181,11 @@ def grpc_frame(request: Message) -> bytes:
 def cpu_seconds(pid: int) -> float:
     """Return the user and system time that all threads of a process have used."""
     return time.clock_gettime(~pid << 3 | 2)  # the clock that `clock_getcpuclockid` returns on Linux
+
+
+def written_bytes(pid: int) -> int:
+    """Return the bytes that a process has written to disks, as the kernel counts them."""
+    return int(Path(f"/proc/{pid}/io").read_text().partition("write_bytes:")[2].split()[0])
 
 
 def resident_bytes(pid: int) -> int:

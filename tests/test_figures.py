@@ -112,9 +112,14 @@ def test_server_that_does_not_start_is_recorded_as_an_error(tmp_path):
     assert (current.samples, current.errors) == ([], ["one: m1 has ended:\nno disk"])
 
 
-def test_rounds_are_shortened_to_fit_the_time():
-    assert command.fit_seconds(0.6, runs=200, took=190, allowed=170) == 0.5
-    assert command.fit_seconds(0.6, runs=200, took=190, allowed=-5) == command.SECONDS_MIN
+def test_better_figures_count_for_a_server_that_has_run_in_two_ways(result):
+    for one in result["rounds"]:
+        one["samples"] += [
+            row | {"server": "split"} for row in samples(GET, REFERENCE, 1100, 70, {HALF: 0.5})
+        ]
+    get = compare(result)[1]
+    best = get.highest(REFERENCE)
+    assert (best.rate, best.cpu_us, get.p99_at_half(REFERENCE)) == (1100, 60, 0.5)
 
 
 def test_each_setup_has_a_table_and_each_target_a_case():

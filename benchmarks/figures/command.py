@@ -23,10 +23,7 @@ from .setups import Setup, select
 from .summary import CANDIDATE, REFERENCE
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "performance.md"
-ROUNDS, SECONDS, MINUTES = 5, 0.6, 15
-SECONDS_MIN = 0.2
-# Rounds differ in their duration, so only this share of the remaining time is planned.
-PLANNED_SHARE = 0.95
+ROUNDS, SECONDS = 3, 5.0
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -59,12 +56,6 @@ def _parser() -> argparse.ArgumentParser:
     add = parser.add_argument
     add("--rounds", type=int, default=ROUNDS, help="rounds, each with new servers (%(default)s)")
     add("--seconds", type=float, default=SECONDS, help="duration of each run of a case (%(default)s)")
-    add(
-        "--minutes",
-        type=float,
-        default=MINUTES,
-        help="later rounds are shortened to end by then (%(default)s)",
-    )
     add(
         "--only",
         action="append",
@@ -99,7 +90,6 @@ def _measure(options: argparse.Namespace, setups: list[Setup]) -> dict[str, Any]
                 f"{minute:2}:{second:02} round {number}/{options.rounds} {text}", file=sys.stderr, flush=True
             )
 
-        began = time.monotonic()
         order = kinds if number % 2 else dict(reversed(kinds.items()))
         current = Round(order, seconds, options.directory, show_progress)
         for setup in setups:
@@ -107,16 +97,7 @@ def _measure(options: argparse.Namespace, setups: list[Setup]) -> dict[str, Any]
         result["rounds"].append({"seconds": seconds, "errors": current.errors, "samples": current.samples})
         if options.save:
             show_progress(f"saved {save(options.save, result)}")
-        if number < options.rounds:
-            now = time.monotonic()
-            allowed = PLANNED_SHARE * (started + 60 * options.minutes - now) / (options.rounds - number)
-            seconds = min(options.seconds, fit_seconds(seconds, len(current.samples), now - began, allowed))
     return result
-
-
-def fit_seconds(seconds: float, runs: int, took: float, allowed: float) -> float:
-    """Return the duration of a run with which a round takes `allowed` seconds, given the previous round."""
-    return max(SECONDS_MIN, round(seconds + (allowed - took) / max(1, runs), 2))
 
 
 def _program(name: str) -> str:

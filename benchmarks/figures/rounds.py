@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.cases import H2loadCase
-from benchmarks.cluster import SecureCluster
-from benchmarks.tools import TLS, cpu_seconds
+from benchmarks.cluster import SecureCluster, process_ids, tls_variants
+from benchmarks.tools import cpu_seconds
 from etcdpy.testing.cluster import MemberFailed
 from tests.support.quorum import MixedCluster
 
@@ -63,28 +63,30 @@ class Round:
             directory = stack.enter_context(
                 tempfile.TemporaryDirectory(prefix="etcdpy-bench-", dir=self.directory)
             )
-            clusters = {}
-            for role, kind in self.kinds.items():
-                Path(directory, role).mkdir()
-                cluster_type = SecureCluster if setup.has_tls else MixedCluster
-                cluster = stack.enter_context(cluster_type(Path(directory, role), [kind] * setup.members))
-                setup.fill(cluster.leader().endpoint)
-                _wait_until_idle(_process_ids(cluster))
-                clusters[role] = cluster
+            clusters = []
+            for role, server in self.kinds.items():
+                for kind in tls_variants(server) if setup.has_tls else [server]:
+                    cluster_type = SecureCluster if setup.has_tls else MixedCluster
+                    cluster = cluster_type(Path(directory, str(len(clusters))), [kind] * setup.members)
+                    stack.enter_context(cluster)
+                    setup.fill(cluster.leader().endpoint)
+                    _wait_until_idle(process_ids(cluster))
+                    clusters.append((role, cluster))
             for case in setup.cases:
-                self._compare(setup, case, clusters)
+                self._compare(setup, case, [_Target(setup, case, *one) for one in clusters])
 
-    def _compare(self, setup: Setup, case: Case, clusters: dict[str, MixedCluster]) -> None:
-        targets = {role: _Target(setup, case, role, cluster) for role, cluster in clusters.items()}
-        rates = {role: self._measure(target, HIGHEST) for role, target in targets.items()}
+    def _compare(self, setup: Setup, case: Case, targets: list[_Target]) -> None:
+        rates = dict.fromkeys(self.kinds, 0.0)
+        for target in targets:
+            rates[target.role] = max(rates[target.role], self._measure(target, HIGHEST))
         self.show_progress(
             f"{setup.name}: {case.name}: {rates[REFERENCE]:,.0f} and {rates[CANDIDATE]:,.0f} per second"
         )
         if not rates[REFERENCE]:
             return
-        for target in targets.values():
+        for target in targets:
             self._measure(target, HALF, HALF * rates[REFERENCE])
-        for target in targets.values() if case in setup.swept else ():
+        for target in targets if case in setup.swept else ():
             for load in LOADS:
                 offered = load * rates[REFERENCE]
                 if self._measure(target, load, offered) < SUSTAINED_SHARE * offered and load > HALF:
@@ -99,7 +101,7 @@ class Round:
             else:
                 done = case.run(endpoint, servers, self.seconds)
         except (RuntimeError, subprocess.TimeoutExpired) as error:
-            self._record_error(f"{target.setup.name}: {case.name}: {self.kinds[target.role].name}: {error}")
+            self._record_error(f"{target.setup.name}: {case.name}: {target.server}: {error}")
             return 0
         # What a server does after its last response, such as a flush, belongs to these calls.
         server_cpu = _wait_until_idle(servers) - done.server_cpu_start_s
@@ -109,6 +111,7 @@ class Round:
                 "case": case.name,
                 "client": "h2load" if isinstance(case, H2loadCase) else "go",
                 "role": target.role,
+                "server": target.server,
                 "load": load,
                 "offered": round(offered, 1),
                 "rate": round(done.rate, 1),
@@ -126,12 +129,9 @@ class _Target:
     def __init__(self, setup: Setup, case: Case, role: str, cluster: MixedCluster) -> None:
         self.setup, self.case, self.role = setup, case, role
         member = cluster.followers()[0] if case.at_follower else cluster.leader()
-        self.endpoint = (TLS if setup.has_tls else "") + member.endpoint
-        self.servers = _process_ids(cluster)
-
-
-def _process_ids(cluster: MixedCluster) -> list[int]:
-    return [member.process.pid for member in cluster.members if member.process is not None]
+        self.server = cluster.kind_of(member).name
+        self.endpoint = cluster.tls_url(member) if isinstance(cluster, SecureCluster) else member.endpoint
+        self.servers = process_ids(cluster)
 
 
 def _wait_until_idle(servers: Sequence[int]) -> float:

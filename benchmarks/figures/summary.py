@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 from typing import Any
 
@@ -69,21 +69,29 @@ def compare(result: dict[str, Any]) -> list[Comparison]:
     """Return the cases that have a highest rate and a latency for both servers, in the order of the run.
 
     A load counts if more than half of the rounds have it. The others ended at a lower load, or have failed.
+    If a server has run in two ways, the better median of each figure counts.
     """
-    runs: dict[tuple[str, str, str], dict[tuple[str, float], list[dict[str, Any]]]] = {}
+    runs: dict[tuple[str, str, str], dict[tuple[str, float, str], list[dict[str, Any]]]] = {}
     for one_round in result["rounds"]:
         for sample in one_round["samples"]:
             case = runs.setdefault((sample["setup"], sample["case"], sample["client"]), defaultdict(list))
-            case[sample["role"], sample["load"]].append(sample)
+            case[sample["role"], sample["load"], sample.get("server", "")].append(sample)
     comparisons = []
     for key, case in runs.items():
         medians: dict[str, dict[float, Medians]] = {role: {} for role in ROLES}
-        for (role, load), samples in case.items():
+        for (role, load, _), samples in case.items():
             if len(samples) > len(result["rounds"]) / 2:
-                medians[role][load] = _medians(samples)
+                found = _medians(samples)
+                medians[role][load] = _best(found, medians[role].get(load, found))
         if all(HIGHEST in loads and HALF in loads for loads in medians.values()):
             comparisons.append(Comparison(*key, medians))
     return comparisons
+
+
+def _best(one: Medians, other: Medians) -> Medians:
+    p99_ms = min((each.p99_ms for each in (one, other) if each.p99_ms is not None), default=None)
+    faster = max(one, other, key=lambda each: each.rate)
+    return replace(faster, cpu_us=min(one.cpu_us, other.cpu_us), p99_ms=p99_ms)
 
 
 def _medians(samples: list[dict[str, Any]]) -> Medians:

@@ -49,6 +49,7 @@ class Incident:
         prepare: starts and fills the cluster. Successive incidents with the same function share the cluster.
             None if `run` starts it.
         run: causes the incident and returns the figures. None is a figure that the server does not have.
+        has_tls: its clients use TLS, so etcd runs in each of its `tls_variants`.
     """
 
     name: str
@@ -56,6 +57,7 @@ class Incident:
     prepare: Callable[[Scene], object] | None
     run: Callable[[Scene], Mapping[str, object]]
     limits: tuple[Limit, ...]
+    has_tls: bool = False
 
 
 READ_WAIT = Limit("read_wait_ms", "longest serializable read, ms", 100, noise=100)

@@ -13,12 +13,13 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from benchmarks.cluster import tls_variants
 from benchmarks.tools import build_loadgen, machine, save
 from tests.support.programs import candidate_kind, reference_kind
 
 from .incident import NOT_RUN, PASSED, NotRun
 from .scene import Figures, Scene
-from .verdicts import judge, markdown
+from .verdicts import best_of, judge, markdown
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -76,13 +77,15 @@ def main(incidents: Sequence[Incident], description: str) -> int:
     if not 0 < options.scale <= 1:
         parser.error("--scale must be above 0 and at most 1")
     build_loadgen()
-    kinds = (candidate_kind(options.candidate), reference_kind())
+    candidate, reference = candidate_kind(options.candidate), reference_kind()
     chosen = [incident for incident in incidents if incident.name in (options.names or names)]
     judged: list[Figures] = []
     result: dict[str, object] = {"machine": machine(), "scale": options.scale, "incidents": judged}
     for _, sharing in groupby(chosen, lambda incident: incident.prepare or incident.name):
         group = list(sharing)
-        judged += map(judge, group, *(run_group(group, kind, options) for kind in kinds))
+        references = tls_variants(reference) if group[0].has_tls else [reference]
+        ours, *theirs = (run_group(group, kind, options) for kind in (candidate, *references))
+        judged += map(judge, group, ours, map(best_of, group, *theirs))
         if options.save:
             save(options.save, result)
     print(markdown(judged, options.scale))

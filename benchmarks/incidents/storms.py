@@ -20,14 +20,14 @@ from functools import partial
 from statistics import median
 from typing import TYPE_CHECKING
 
-from benchmarks.cluster import SecureCluster
+from benchmarks.cluster import SecureCluster, tls_variants
 from benchmarks.tools import build_loadgen, cpu_seconds, memory_bytes
 from tests.support.programs import candidate_kind, reference_kind
 
 from .incident import FAILED, PASSED, Incident, Limit
 from .runner import run_group
 from .scene import PASSWORD
-from .verdicts import judge, markdown
+from .verdicts import best_of, judge, markdown
 
 if TYPE_CHECKING:
     from .scene import Figures, Scene
@@ -65,7 +65,9 @@ def start_with_users(scene: Scene) -> None:
 
 def load(scene: Scene, operation: str, **settings: object) -> Figures:
     """Run `loadgen` over TLS, by default with one caller, and return all of its result."""
-    flags = {"endpoint": f"https://{scene.cluster.members[0].endpoint}", "connections": 1, "callers": 1}
+    cluster, member = scene.cluster, scene.cluster.members[0]
+    flags = {"endpoint": cluster.tls_url(member), "https": cluster.https_url(member)}
+    flags |= {"connections": 1, "callers": 1}
     command = [str(build_loadgen()), f"-op={operation}"]
     command += [f"-{name}={value}" for name, value in (flags | settings).items()]
     quiet = {**os.environ, "ETCD_CLIENT_DEBUG": "error"}  # the Go client would log each failed call
@@ -170,11 +172,12 @@ SHORT_LIVED = Incident(
         Limit("own_mib", "own memory in the last quarter, MiB", None, ratio=1),
         FAILED,
     ),
+    has_tls=True,
 )
 # Each `partial(prepare)` equals no other, so that no incident inherits the backlog of a storm.
 INCIDENTS = (
     *(
-        Incident(name, text, partial(prepare), partial(run, operation), limits)
+        Incident(name, text, partial(prepare), partial(run, operation), limits, has_tls=True)
         for operation, noun, prepare in (("login", "login", start_with_users), ("dial", "handshake", start))
         for name, text, run, limits in (
             (f"{noun}_storm", f"2,000 {noun}s at once, given up after 1 s", enter_after_storm, AFTER_STORM),
@@ -188,6 +191,7 @@ INCIDENTS = (
             partial(start_with_users),
             partial(flood_beside_others, operation),
             FLOOD,
+            has_tls=True,
         )
         for operation, noun in (("login", "login"), ("dial", "handshake"))
     ),
@@ -205,10 +209,10 @@ def main() -> int:
         parser.error("--minutes must be above 0")
     build_loadgen()
     incident = replace(SHORT_LIVED, run=partial(come_and_go, 60 * options.minutes))
-    kinds = (candidate_kind(options.candidate), reference_kind())
+    kinds = (candidate_kind(options.candidate), *tls_variants(reference_kind()))
     with ThreadPoolExecutor(len(kinds)) as pool:
-        (ours,), (theirs,) = pool.map(lambda kind: run_group([incident], kind, options), kinds)
-    judged = judge(incident, ours, theirs)
+        ours, *theirs = pool.map(lambda kind: run_group([incident], kind, options)[0], kinds)
+    judged = judge(incident, ours, best_of(incident, *theirs))
     print(markdown([judged], 1))
     return 0 if all(row["verdict"] == PASSED for row in judged["rows"]) else 1
 

@@ -26,6 +26,15 @@ def judge(incident: Incident, ours: Figures, theirs: Figures) -> Figures:
     return {"name": incident.name, "text": incident.text, "rows": rows, "etcdpy": ours, "etcd": theirs}
 
 
+def best_of(incident: Incident, *runs: Figures) -> Figures:
+    """Return the lowest value of each limited figure in several runs, or a run that has failed."""
+    for run in runs:
+        if "error" in run or "not_run" in run:
+            return run
+    names = (limit.figure for limit in incident.limits if runs[0].get(limit.figure) is not None)
+    return runs[0] | {name: min(run[name] for run in runs) for name in names}
+
+
 def markdown(incidents: list[Figures], scale: float) -> str:
     lines = ["| incident | figure | etcdpy | etcd | limit | result |", "|---|---|--:|--:|--:|---|"]
     for incident in incidents:

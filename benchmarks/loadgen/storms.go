@@ -18,6 +18,7 @@ import (
 )
 
 var (
+	httpsURL = flag.String("https", "", "for -op visit: the URL at which the server answers HTTP requests")
 	login    = flag.String("login", "", "for -op login: name:password")
 	patience = flag.Duration("patience", callTimeout, "for -op login, dial and visit: timeout of each attempt")
 	retryFor = flag.Duration("retry", 0, "for -op login, dial and visit: repeat a failed attempt at once, for so long")
@@ -86,7 +87,7 @@ func visit(s settings) operation {
 			return errorOf(c.Get(ctx, s.key(n)))
 		}),
 		func(ctx context.Context, _ *clientv3.Client, _ int) error {
-			response, err := (&http.Client{Transport: probe, Timeout: *patience}).Get(s.endpoint + "/health")
+			response, err := (&http.Client{Transport: probe, Timeout: *patience}).Get(*httpsURL + "/health")
 			if err != nil {
 				return err
 			}
