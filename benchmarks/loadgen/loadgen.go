@@ -34,50 +34,52 @@ const (
 )
 
 type settings struct {
-	endpoint    string
-	operation   string
-	connections int
-	callers     int
-	count       int
-	keys        int
-	namespaces  int
-	past        int
-	valueBytes  int
-	watchers    int
-	previous    bool
-	prefix      string
-	stride      int
-	offset      int
-	skip        int
-	rate        float64
-	seconds     float64
-	servers     string
-	path        string
-	body        string
-	samples     string
-	batch       int
-	lease       int64
-	ttl         int64
-	probes      string
-	renewers    int
-	user        string
+	endpoint      string
+	operation     string
+	connections   int
+	callers       int
+	count         int
+	keys          int
+	namespaces    int
+	past          int
+	valueBytes    int
+	watchers      int
+	previous      bool
+	prefix        string
+	stride        int
+	offset        int
+	skip          int
+	rate          float64
+	seconds       float64
+	servers       string
+	path          string
+	body          string
+	samples       string
+	batch         int
+	lease         int64
+	ttl           int64
+	probes        string
+	renewers      int
+	user          string
+	cert, certKey string
 }
 
 // outcome is the result of a run. Times are in milliseconds.
 type outcome struct {
-	Operation string  `json:"operation"`
-	Count     int     `json:"count"`
-	Calls     int     `json:"calls"`
-	Failed    int64   `json:"failed"`
-	FirstFail string  `json:"first_failure,omitempty"`
-	Seconds   float64 `json:"seconds"`
-	Rate      float64 `json:"rate"`
-	P50       float64 `json:"p50_ms"`
-	P99       float64 `json:"p99_ms"`
-	P999      float64 `json:"p999_ms"`
-	Max       float64 `json:"max_ms"`
-	ClientCPU float64 `json:"client_cpu_s"`       // from the first call to the last response
-	ServerCPU float64 `json:"server_cpu_start_s"` // what the servers had used before the first call
+	Operation string         `json:"operation"`
+	Count     int            `json:"count"`
+	Calls     int            `json:"calls"`
+	Failed    int64          `json:"failed"`
+	FirstFail string         `json:"first_failure,omitempty"`
+	Seconds   float64        `json:"seconds"`
+	Rate      float64        `json:"rate"`
+	P50       float64        `json:"p50_ms"`
+	P99       float64        `json:"p99_ms"`
+	P999      float64        `json:"p999_ms"`
+	Max       float64        `json:"max_ms"`
+	ClientCPU float64        `json:"client_cpu_s"`       // from the first call to the last response
+	ServerCPU float64        `json:"server_cpu_start_s"` // what the servers had used before the first call
+	Replay    *replayOutcome `json:"replay,omitempty"`
 }
 
 // operation makes call number n with a client.
@@ -86,7 +88,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, watch or prepared; of Kubernetes: stream, pages, update, replace, fresh or apiserver; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, watch or prepared; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -112,6 +114,8 @@ func main() {
 	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, get, list, put, grant, ttl or renew, with commas")
 	flag.IntVar(&s.renewers, "renewers", 0, "for -op standby: leases that are renewed three times per TTL; 0: one at each endpoint, continuously")
 	flag.StringVar(&s.user, "user", "", "name:password")
+	flag.StringVar(&s.cert, "cert", "", "file with a client certificate")
+	flag.StringVar(&s.certKey, "key", "", "file with its key")
 	flag.Parse()
 
 	if s.operation == "standby" {
@@ -122,6 +126,10 @@ func main() {
 	switch s.operation {
 	case "watch":
 		result = fanOut(s, connectNow(s))
+	case "populate":
+		result = populate(s)
+	case "replay":
+		result = replay(s)
 	case "busy":
 		result = busyConnection(s, connectNow(s)[0])
 	case "large-events":
@@ -147,6 +155,11 @@ func connect(s settings) []*clientv3.Client {
 	var secure *tls.Config
 	if strings.HasPrefix(s.endpoint, "https://") {
 		secure = &tls.Config{InsecureSkipVerify: true}
+		if s.cert != "" {
+			pair, err := tls.LoadX509KeyPair(s.cert, s.certKey)
+			stopOn(err)
+			secure.Certificates = []tls.Certificate{pair}
+		}
 	}
 	name, password, _ := strings.Cut(s.user, ":")
 	clients := make([]*clientv3.Client, s.connections)

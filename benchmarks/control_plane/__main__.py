@@ -1,0 +1,149 @@
+"""Measures three members of etcdpy and of etcd under the loads of Kubernetes, in alternating rounds.
+
+    idle      no clients
+    writes    20 Puts a second
+    puts      one caller that puts as fast as it can
+    rollout   a real control plane: a rollout, a quiet period, and a restart of the API server
+    replay    the writes, watchers, compactions and one relist of a cluster with --replay-nodes
+
+The exit code is 1 if a run has ended with an error, or etcdpy had a failure, a missed event or an election.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import traceback
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+from typing import TYPE_CHECKING, Any
+
+from benchmarks.cluster import MEMBERS, SecureCluster, tls_variants
+from benchmarks.store_files import FLAGS
+from benchmarks.tools import build_loadgen, machine, save
+from tests.support.programs import Kind, candidate_kind, reference_kind
+from tests.support.quorum import MixedCluster
+
+from .cases import CASES
+from .kubernetes import install
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+# Counts that must be zero. They are summed over the rounds, because a median would hide them.
+FAULTS = ("failed", "failed_maintenance", "missed_events", "elections")
+# The wanted ratios to etcd. For a rate, more is better.
+TARGETS = {
+    ("idle", "cpu_s"): 0.5,
+    ("20 writes a second", "cpu_s"): 0.6,
+    ("rollout", "cpu_s"): 0.45,
+    ("replay", "cpu_s"): 0.5,
+    ("replay", "p99_ms"): 1,
+    ("single Puts", "rate"): 1.4,
+}
+KUBEADM_FLAGS = ("--snapshot-count=10000", "--watch-progress-notify-interval=5s")
+
+
+def main() -> int:
+    options = _options()
+    candidate = Kind("etcdpy", candidate_kind(options.candidate).command)
+    reference = Kind("reference", (options.reference,)) if options.reference else reference_kind()
+    build_loadgen()
+    if "rollout" in options.cases and not options.in_namespace:
+        install()
+        unshare = ["unshare", "--net", *(["--map-root-user"] if os.geteuid() else [])]
+        os.execvp("unshare", [*unshare, sys.executable, "-m", __package__, *sys.argv[1:], "--in-namespace"])
+    if options.in_namespace:
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    samples: list[dict[str, Any]] = []
+    has_failed = False
+    for number in range(options.rounds):
+        for case in options.cases:
+            has_tls = options.tls or case == "rollout"
+            kinds = [candidate, *(tls_variants(reference) if has_tls else [reference])]
+            for kind in reversed(kinds) if number % 2 else kinds:
+                try:
+                    for sample in _run(case, kind, options, has_tls=has_tls):
+                        samples.append(sample)
+                        print(f"round {number + 1}: {json.dumps(sample)}", file=sys.stderr, flush=True)
+                except Exception:  # noqa: BLE001  # it is reported, and the other runs still count
+                    traceback.print_exc()
+                    has_failed = True
+    print(table(samples))
+    if options.save:
+        sizes = {name: getattr(options, name) for name in ("seconds", "pods", "nodes", "replay_nodes", "tls")}
+        save(options.save, {"machine": machine(), **sizes, "samples": samples})
+    faults = (one["figures"].get(name) for one in samples if one["server"] == "etcdpy" for name in FAULTS)
+    return 1 if has_failed or any(faults) else 0
+
+
+def _options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog=f"python -m {__package__}", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
+    add = parser.add_argument
+    add("cases", nargs="*", metavar="CASE", default=list(CASES), help="default: all")
+    add("--rounds", type=int, default=3, help="rounds, each with new servers (%(default)s)")
+    add("--seconds", type=float, default=30, help="of each case, and of the quiet period (%(default)s)")
+    add("--pods", type=int, default=1000, help="of the rollout (%(default)s)")
+    add("--nodes", type=int, default=200, help="of the rollout (%(default)s)")
+    add("--replay-nodes", type=int, default=5000, help="of the replay (%(default)s)")
+    add("--tls", action="store_true", help="use mutual TLS in all cases, not only in the rollout")
+    add("--candidate", metavar="PATH", default="etcdpy", help="a server to run instead of this etcdpy")
+    add("--reference", metavar="PATH", help="a server to run instead of etcd, such as another etcdpy")
+    add("--directory", type=Path, help="directory for the data")
+    add("--save", metavar="NAME", help="write benchmarks/results/NAME.json")
+    add("--in-namespace", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if unknown := sorted(set(options.cases) - set(CASES)):
+        parser.error(f"unknown cases: {', '.join(unknown)}")
+    if min(options.rounds, options.seconds, options.pods, options.nodes) < 1 or options.replay_nodes < 100:
+        parser.error("--replay-nodes must be at least 100, and the other numbers at least 1")
+    for program in {options.candidate, options.reference} - {None, "etcdpy", "etcd"}:
+        if not shutil.which(program):
+            parser.error(f"{program} is not a program")
+    return options
+
+
+def _run(case: str, kind: Kind, options: argparse.Namespace, *, has_tls: bool) -> Iterator[dict[str, Any]]:
+    with tempfile.TemporaryDirectory(prefix="etcdpy-bench-", dir=options.directory) as name:
+        cluster_type = SecureCluster if has_tls else MixedCluster
+        cluster = cluster_type(Path(name).absolute(), [kind] * MEMBERS, (*FLAGS, *KUBEADM_FLAGS))
+        if isinstance(cluster, SecureCluster):
+            cluster.flags += ("--client-cert-auth", f"--trusted-ca-file={cluster.authority.ca}")
+        with cluster:
+            cluster.leader()
+            for phase, figures in CASES[case](cluster, options):
+                rounded = {figure: round(value, 4) for figure, value in figures.items()}
+                yield {"phase": phase, "server": kind.name, "figures": rounded}
+
+
+def table(samples: list[dict[str, Any]]) -> str:
+    """Return the medians as Markdown. If etcd has run in two ways, the better median of each row counts."""
+    rows: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    for sample in samples:
+        for figure, value in sample["figures"].items():
+            rows[sample["phase"], figure][sample["server"]].append(value)
+    lines = ["| phase | figure | etcdpy | reference | ratio | wanted |", "|---|---|--:|--:|--:|--:|"]
+    for (phase, figure), servers in rows.items():
+        values = {server: (sum if figure in FAULTS else median)(found) for server, found in servers.items()}
+        ours = values.pop("etcdpy", None)
+        theirs = (max if figure == "rate" else min)(values.values(), default=None)
+        ratio = ours / theirs if ours is not None and theirs else None
+        cells = map(_cell, (ours, theirs, ratio, TARGETS.get((phase, figure))))
+        lines.append(f"| {' | '.join((phase, figure, *cells))} |")
+    return "\n".join(lines)
+
+
+def _cell(value: float | None) -> str:
+    return "" if value is None else f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+if __name__ == "__main__":
+    sys.exit(main())
