@@ -19,6 +19,7 @@ def test_appended_tables_equal_those_of_puts(tmp_path, monkeypatch, digits):
         name = number * store_files.STEP % keys * store_files.STRIDE
         txn.put(f"{store_files.PREFIX}{name:0{digits}}".encode(), b"v" * 16)
         txn.end()
+    put.flush_sync()  # writes the checksums
     for bucket in set(Bucket) - {Bucket.COUNTS}:  # the borders of segments may differ
         assert list(appended.items(bucket)) == list(put.items(bucket)), bucket
     store = Store(appended)
