@@ -88,9 +88,7 @@ class Database:
             self.tally = Tally()
             with self.env.begin(buffers=True) as txn:
                 self.tally.load(txn, self.buckets)
-            self._is_sealed = seal is not None
             self.seal: Seal = self._new_seal() if seal is None else seal
-            self._opened_id = self.seal.txn_id
         except lmdb.Error as error:
             self.close()
             raise translate(error, path) from error
@@ -124,7 +122,7 @@ class Database:
 
     def is_continued_by(self, txn: Any) -> bool:
         """Whether a new write transaction starts from the last committed state, and not from an older one."""
-        if not self._is_sealed and self.seal.txn_id == self._opened_id:
+        if not self.seal.is_stored:
             return True
         seal = stored_seal(txn)
         return seal is not None and seal.txn_id == self.seal.txn_id
@@ -173,7 +171,11 @@ class Database:
         """
         with self._views_lock:
             self._views += 1
-        return Reader(self.env, self.buckets, self.tails, self._view_closed, self.seal)
+        try:
+            return Reader(self.env, self.buckets, self.tails, self._view_closed, self.seal)
+        except lmdb.Error:
+            self._view_closed()
+            raise
 
     @property
     def open_readers(self) -> int:

@@ -10,7 +10,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
+
+import lmdb
 
 from etcdpy.storage.backend.buckets import DIGESTED, NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of, first_damaged, is_intact
@@ -18,9 +20,6 @@ from etcdpy.storage.backend.errors import BackendCorrupt, DamagedRecord
 from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
 from etcdpy.storage.backend.seal import Seal, stored_seal
 from etcdpy.storage.backend.tally import table_bytes
-
-if TYPE_CHECKING:
-    import lmdb
 
 # A scan reads rows in pieces (lists of rows). Pieces start small because most scans are short, and grow
 # because large pieces are faster per row.
@@ -48,7 +47,7 @@ class Reader:
 
     Args:
         dbs: the tables of the buckets. Records are not checked if the list ends before SUMS.
-        known: a recent seal, which is used if it belongs to this view's state. It need not be stored yet.
+        known: the database's latest seal. If it is given, a state without a valid seal is damaged.
     """
 
     __slots__ = ("_closed", "_pages_in_use", "_seal", "_tails", "_txn", "dbs", "has_long_keys", "read")
@@ -69,8 +68,12 @@ class Reader:
         self.read: Callable[..., Any] = self._txn.get
         self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
         txn_id: int = self._txn.id()
-        seal = known if known is not None and known.txn_id == txn_id else stored_seal(self._txn)
+        is_rebuilt = known is not None and not known.is_stored and known.txn_id == txn_id
+        seal = known if is_rebuilt else stored_seal(self._txn)
         self._seal = seal if seal is not None and seal.txn_id == txn_id else None
+        if known is not None and self._seal is None:
+            self._txn.abort()
+            raise lmdb.CorruptedError("it has lost its latest changes")
 
     @property
     def has_all_sums(self) -> bool:

@@ -27,19 +27,21 @@ class Seal:
         txn_id: the transaction that produced the state.
         is_complete: whether every record has a checksum and every checksum has a record.
         digests: indexed by bucket. Only those of `DIGESTED` are used.
+        is_stored: False for a rebuilt seal, until a transaction has written it.
     """
 
     def __init__(self, txn_id: int, is_complete: bool, digests: list[int] | None = None) -> None:
         self.txn_id = txn_id
         self.is_complete = is_complete
         self.digests = [0] * _BUCKETS if digests is None else digests
+        self.is_stored = False
 
     def copy(self) -> "Seal":
         return Seal(self.txn_id, self.is_complete, list(self.digests))
 
     def store(self, txn: Any) -> None:
         """Write the seal as part of a transaction."""
-        self.txn_id = txn.id()
+        self.txn_id, self.is_stored = txn.id(), True
         data = _STORED.pack(self.txn_id, self.is_complete, *[self.digests[number] for number in _NUMBERS])
         txn.put(SEAL_NAME, data + crc32(data).to_bytes(4, "big"))
 
@@ -51,6 +53,7 @@ def stored_seal(txn: Any) -> Seal | None:
         return None
     fields = _STORED.unpack_from(data)
     seal = Seal(fields[0], fields[1])
+    seal.is_stored = True
     for place, number in enumerate(_NUMBERS):
         seal.digests[number] = fields[2 + place]
     return seal
