@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.commands import cli
+from etcdpy.net.tls.private_file import has_files_in_memory
 from tests.support.pki import Authority
 from tests.support.server import Server
 
@@ -100,8 +101,9 @@ def test_certificates_that_others_would_refuse_are_reported(check, tmp_path):
     assert (code, "is not valid for 127.0.0.1" in line) == (0, True)
     code, (line,) = check(*flags, *authority.peer_flags(authority.server()))
     assert (code, "lacks the extended key usage clientAuth" in line) == (0, True)
-    code, (line,) = check(*flags, *good, "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA")
-    assert (code, "OpenSSL does not have the cipher suites" in line) == (1, True)
+    if has_files_in_memory():  # otherwise the check builds no TLS context
+        code, (line,) = check(*flags, *good, "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA")
+        assert (code, "OpenSSL does not have the cipher suites" in line) == (1, True)
 
 
 def test_warnings_name_their_line_and_do_not_fail(check):
