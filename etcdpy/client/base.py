@@ -189,6 +189,8 @@ def operation_method(build: Callable[P, Operation[T]]) -> sync_or_async[Calls, P
         return await calls._run(build(*args, **kwargs))
 
     functools.update_wrapper(run, build)
+    # Otherwise newer versions of `unittest.mock` would look at `build`, which is not a coroutine function.
+    del vars(run)["__wrapped__"]
     signature = inspect.signature(build)
     receiver = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     vars(run)["__signature__"] = signature.replace(parameters=[receiver, *signature.parameters.values()])

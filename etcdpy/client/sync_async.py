@@ -48,6 +48,9 @@ def _wrap_result(function: Callable[..., Any], wrap: Callable[[Any], object]) ->
     def method(*args: Any, **kwargs: Any) -> object:
         return wrap(function(*args, **kwargs))
 
+    # Newer versions of `unittest.mock` follow `__wrapped__`, and would mock a coroutine function.
+    del vars(method)["__wrapped__"]
+    vars(method)["__signature__"] = inspect.signature(function)
     return method
 
 

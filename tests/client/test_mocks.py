@@ -25,6 +25,11 @@ def test_autospec_of_the_blocking_client_checks_arguments():
             wrong()
 
 
+def test_mock_of_the_blocking_client_is_not_awaited():
+    client = mock.MagicMock(spec=Client)
+    assert not any(isinstance(one, mock.AsyncMock) for one in (client.get, client.watch, client.close))
+
+
 @pytest.mark.parametrize(
     "make",
     [lambda: mock.create_autospec(AsyncClient, instance=True), lambda: mock.AsyncMock(spec=AsyncClient)],

@@ -117,7 +117,7 @@ def _module(module):
 def _function(title, member):
     function = inspect.unwrap(member)
     result = ast.unparse(_definition(function).returns)
-    if function is not member:  # one of the decorators of `sync_async`
+    if function is not member or "__signature__" in vars(member):  # one of the decorators of `sync_async`
         result = re.sub(r"^(?:Key)?Operation\[(.*)\]$", r"\1", result)
         result = re.sub(r" \| Async\w+", "", result.replace("AsyncIterator", "Iterator"))
     yield f"### {title}"
