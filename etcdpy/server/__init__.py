@@ -7,6 +7,7 @@
     member_api                  what clients can request; also `logins`, `membership_changes` and `downgrade`
     peer_api, peers             what peers can request, and what the member needs from the peer port
     runtime, platform           assemble a member from a clock, a disk and threads, real or simulated
+    damage_guard                what clients get from a member whose database is damaged
     scheduler                   runs long work in short steps
     apply/                      applies one entry to the state
     background/                 periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks

@@ -1,7 +1,7 @@
 """Errors for rejected requests, named as in etcd, and fatal errors that stop a member.
 
-`etcdpy.api.rpc.grpc.errors` maps them to gRPC codes and messages. The classes have no attributes. An error
-raised while applying an entry is the same on every member, and is returned in the request's `Result`.
+`etcdpy.api.rpc.grpc.errors` maps them to gRPC codes and messages. An error raised while applying an entry is
+the same on every member, except for `UnreadableResponse`, and is returned in the request's `Result`.
 """
 
 
@@ -81,6 +81,14 @@ class Damaged(ServerError):
 
 class DataLoss(ServerError):
     """The request needs damaged data, and no healthy member is reachable. The message says which data."""
+
+
+class UnreadableResponse(ServerError):
+    """A request was applied, but its response needs damaged data. Only this member has that result."""
+
+    def __init__(self, cause: Exception) -> None:
+        super().__init__(f"the request was applied, but {cause}")
+        self.cause = cause
 
 
 class NotSupported(ServerError):

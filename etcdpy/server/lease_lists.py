@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.server.errors import ServerError
 from etcdpy.state.auth import AuthError
+from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
     from etcdpy.state.lease import Lease
 
     Listed = Callable[[Exception | None], None]
+
+# Checking the permissions for a lease reads its keys from the database.
+_ERRORS: tuple[type[Exception], ...] = (AuthError, ServerError, *READ_ERRORS)
 
 
 def list_leases(leases: list[Lease], rows_max: int, add: Callable[[list[int]], None]) -> Steps[None]:
@@ -69,7 +73,7 @@ class Listings:
                 rows += next(steps)
         except StopIteration:
             done(None)
-        except (AuthError, ServerError) as error:
+        except _ERRORS as error:
             done(error)
         else:
             return True

@@ -13,6 +13,7 @@ from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.background.usage_scans import UsageScans
+from etcdpy.server.damage_guard import DamageGuard, Guard
 from etcdpy.server.downgrade import handle_downgrade
 from etcdpy.server.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
 from etcdpy.server.history import REFUSED
@@ -68,7 +69,7 @@ class MemberApi:
         self.config = member.config
         self.cluster_id = member.cluster_id
         self.member_id = member.member_id
-        self.request_ids: RequestIds = member.request_ids
+        self.guard: Guard = DamageGuard(member)
         self._status = StatusReport(member)
         self._checked_version: Version | None = None
         self._is_capable = True
@@ -84,6 +85,8 @@ class MemberApi:
         self.hash = hashing.hash
         self.hash_kv = hashing.hash_kv
         self.open_snapshot = snapshots.open
+        # A watcher's history has the records of all keys, also of those that its user may not see.
+        member.state.hub.explain = partial(self.guard.explain, names_key=False)
 
     @property
     def raft_term(self) -> int:
@@ -104,6 +107,14 @@ class MemberApi:
     @property
     def is_learner(self) -> bool:
         return self._member.is_learner
+
+    @property
+    def request_ids(self) -> RequestIds:
+        return self._member.request_ids
+
+    @property
+    def is_damaged(self) -> bool:
+        return self.state.damage.is_found
 
     @property
     def refusal(self) -> str:

@@ -11,6 +11,7 @@ from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.client import EtcdError, prefix
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.damage_guard import Guard
 from etcdpy.server.errors import Stopped, TooManyRequests
 from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending, stream
 from etcdpy.storage import bolt
@@ -176,7 +177,9 @@ async def test_a_step_reads_few_rows_and_few_bytes(server, client):
     await fill(server, client, 4, bytes(stream.STEP_BYTES))
     await asyncio.gather(*(client.grant(100) for _ in range(10 * ROWS_MAX)))
     expected = stored(server)
-    snapshot = stream.OpenSnapshot(server.member.state.store, server.member.clock, is_for_followers=False)
+    snapshot = stream.OpenSnapshot(
+        server.member.state.store, server.member.clock, Guard(), is_for_followers=False
+    )
     assert len(list(snapshot.prepare(stream.CopiedRows()))) >= 10 + 5 + 4
     assert max(map(len, snapshot.pieces())) < 3 * stream.STEP_BYTES
     assert_same(read_rest(stream.SnapshotReader(snapshot)), expected)

@@ -9,10 +9,11 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete
 from etcdpy.server.apply.stepped_write import SteppedWrite
+from etcdpy.server.errors import UnreadableResponse
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.watch import WatchHub
-from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.storage.backend import Backend, Bucket
 
 ROWS_MAX = 4
 LEASES = (7, -1)
@@ -146,13 +147,13 @@ def test_deleted_keys_count_as_work(open_state):
     assert len(pauses) >= len(KEYS) // ROWS_MAX
 
 
-def test_a_missing_record_does_not_publish_half_of_a_delete(open_state):
+def test_a_missing_previous_value_fails_the_response_after_the_whole_delete(open_state):
     state = open_state("db", ROWS_MAX)
     state.apply(pb.TxnRequest(success=puts(KEYS)))
     state.backend.delete(Bucket.KEY, state.backend.last(Bucket.KEY)[0])
-    with pytest.raises(BackendCorrupt, match="no record"):
+    with pytest.raises(UnreadableResponse, match="was applied, but the record at revision 2"):
         state.apply(pb.DeleteRangeRequest(key=b"\0", range_end=b"\0", prev_kv=True))
-    assert (state.store.revision, state.store.counts.total) == (2, len(KEYS))
+    assert (state.store.revision, state.store.counts.total) == (3, 0)
 
 
 def test_a_refused_request_leaves_no_open_transaction(open_state):

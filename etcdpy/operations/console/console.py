@@ -104,7 +104,7 @@ class Console:
         try:
             return await self._call(request, call, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
-            return rpc_error_response(to_rpc_error(error))
+            return rpc_error_response(to_rpc_error(self._member.guard.explain(error)))
         finally:
             call.release()
 
@@ -163,6 +163,7 @@ class Console:
         """
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, key)
+        self._member.guard.check_keys([(key, b"")])
         versions = self._member.state.store.versions(key, before, VERSIONS_PER_PAGE)
         return {
             "versions": [

@@ -29,6 +29,9 @@ TARGET_FIELDS: Final[dict[int, str]] = {
     TARGET_LEASE: "lease",
 }
 
+# A key and a `range_end`, as in a request.
+KeyRange = tuple[bytes, bytes]
+
 
 class DecodedPut:
     """The fields of a PutRequest."""
@@ -111,6 +114,14 @@ class ShortTxn(DecodedTxn):
     def compares(self) -> list[DecodedCompare]:
         return self._compares
 
+    @property
+    def compares_values(self) -> bool:
+        """Whether a compare reads a value. Its operations do so only for the response."""
+        for compare in self._compares:  # noqa: SIM110  # a generator is slow, and this runs for each Txn
+            if compare.target == TARGET_VALUE:
+                return True
+        return False
+
     def branch(self, succeeded: bool) -> list[Operation]:
         operation = self.success if succeeded else self.failure
         return [] if operation is None else [operation]
@@ -147,6 +158,29 @@ def nested_txns(request: DecodedTxn) -> list[DecodedTxn]:
     for txn in found:  # The list grows during the loop.
         found += [one for one in txn.branch(True) + txn.branch(False) if isinstance(one, DecodedTxn)]
     return found
+
+
+def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange]]:
+    """Return the ranges whose values the compares and writes of a request may read, and its other reads."""
+    values: list[KeyRange] = []
+    others: list[KeyRange] = []
+    operations = [request]
+    for one in operations:  # The list grows during the loop.
+        if isinstance(one, DecodedPut):
+            if one.prev_kv or one.ignore_value or one.ignore_lease:
+                values.append((one.key, b""))
+        elif isinstance(one, DecodedDelete):
+            if one.prev_kv:
+                values.append((one.key, one.range_end))
+        elif isinstance(one, DecodedRange):
+            others.append((one.key, one.range_end))
+        elif one is not None:
+            for compare in one.compares():
+                (values if compare.target == TARGET_VALUE else others).append(
+                    (compare.key, compare.range_end)
+                )
+            operations += one.branch(True) + one.branch(False)
+    return values, others
 
 
 def convert_put(message: PutRequest) -> DecodedPut:

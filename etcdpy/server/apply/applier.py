@@ -17,7 +17,7 @@ from etcdpy.server.apply.request_kinds import RequestKind
 from etcdpy.server.apply.short_writes import EMPTY_RESPONSE, apply_delete_key, apply_short_txn
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.server.apply.txn import apply_put
-from etcdpy.server.errors import Corrupt, NoSpace, NotSupported, ServerError
+from etcdpy.server.errors import Corrupt, NoSpace, NotSupported, ServerError, UnreadableResponse
 from etcdpy.server.proposals import Result
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.version import Version
@@ -136,7 +136,7 @@ class Applier:
             rows_max: the number of rows after which the request may pause.
 
         Raises:
-            BackendCorrupt: a record that the request reads is missing.
+            BackendCorrupt: the outcome depends on damaged data.
         """
         self.kind_name, self.rows = name, 0
         kind = self.kinds.get(name)
@@ -250,6 +250,8 @@ class Applier:
         events = txn.end()
         if events:
             self._hub.collect(self._store.revision, events)
+        if txn.read_error is not None:
+            raise UnreadableResponse(txn.read_error)
 
     def _compaction(self, request: pb.CompactionRequest) -> Message:
         self._store.compact(request.revision)

@@ -21,7 +21,7 @@ from etcdpy.proto.wire.responses import (
     encode_single,
 )
 from etcdpy.server.apply.compares import number_holds, value_holds
-from etcdpy.server.apply.txn import apply_put
+from etcdpy.server.apply.txn import apply_put, get_for_response
 
 if TYPE_CHECKING:
     from etcdpy.proto.wire.kv_requests import ShortTxn
@@ -70,7 +70,7 @@ def apply_short_txn(
         return encode_short_txn(succeeded, b"")
     header = encode_operation_header(txn.revision)
     if isinstance(operation, DecodedRange):
-        kv = txn.get(operation.key)
+        kv = get_for_response(txn, operation.key)
         response = encode_field(RESPONSE_RANGE, header if kv is None else encode_single(header, kv))
     elif isinstance(operation, DecodedPut):
         response = encode_field(RESPONSE_PUT, header)

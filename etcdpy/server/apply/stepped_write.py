@@ -26,7 +26,8 @@ from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
-from etcdpy.server.errors import ServerError
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
+from etcdpy.server.errors import ServerError, UnreadableResponse
 from etcdpy.state.lease import LeaseError
 from etcdpy.state.mvcc import CorruptStore, MvccError
 from etcdpy.storage.backend.errors import damaged
@@ -93,7 +94,8 @@ class SteppedWrite:
 
         Raises:
             ServerError, MvccError, LeaseError: the request is rejected. Nothing has been written.
-            BackendCorrupt: a record is missing.
+            UnreadableResponse: the request is applied, but its response needs a damaged record.
+            BackendCorrupt: the outcome depends on damaged data.
         """
         steps = self._steps
         assert steps is not None, "no request was prepared"
@@ -110,17 +112,23 @@ class SteppedWrite:
                     self.needs_flush = step is Signal.FLUSH
         except StopIteration as end:
             self._publish()
-            return cast("Response", end.value)
+            response = cast("Response", end.value)
         except CorruptStore as error:
             # Rejecting the request would publish its partial writes, so make the member exit without a flush.
             raise damaged(self._store.backend.path, str(error)) from error
         except (ServerError, MvccError, LeaseError):
             self._publish()
             raise
+        else:
+            return None
         finally:
             if self._is_staged:
                 self._store.switch_view()
-        return None
+        if self._txn.read_error is not None:
+            if isinstance(response, LargeTxnResponse):
+                response.close()
+            raise UnreadableResponse(self._txn.read_error)
+        return response
 
     def _publish(self) -> None:
         store, txn = self._store, self._txn

@@ -30,6 +30,7 @@ from etcdpy.server.apply.steps import Steps, run_to_end
 from etcdpy.server.errors import KeyNotFound
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.mvcc import Compacted, FutureRevision
+from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -55,8 +56,9 @@ def apply_put(writer: WriteTxn, lessor: Lessor, put: DecodedPut) -> bytes | None
     if lease:
         _check_lease(lessor, lease)
     keeps_field = put.ignore_value or put.ignore_lease
-    previous = writer.get(put.key) if keeps_field or put.prev_kv else None
+    previous = None
     if keeps_field:
+        previous = writer.get(put.key)
         if previous is None:
             raise KeyNotFound
         kv = KeyValue.FromString(previous)
@@ -64,10 +66,21 @@ def apply_put(writer: WriteTxn, lessor: Lessor, put: DecodedPut) -> bytes | None
         if put.ignore_lease:
             lease = kv.lease
             _check_lease(lessor, lease)
+    elif put.prev_kv:
+        previous = get_for_response(writer, put.key)
     writer.put(put.key, value, lease)
     if lease or lessor.lease_by_key:
         lessor.move_key(put.key, lease)
     return previous if put.prev_kv else None
+
+
+def get_for_response(writer: WriteTxn, key: bytes) -> bytes | None:
+    """Read a key on which no write depends. Damage fails the response, but not the entry."""
+    try:
+        return writer.get(key)
+    except READ_ERRORS as error:
+        writer.fail_response(error)
+        return None
 
 
 class TxnPlan:
@@ -277,7 +290,7 @@ class _Execution:
                 levels.append((iter(operation.branch(nested.succeeded)), nested))
             elif isinstance(operation, DecodedRange):
                 if self._needs_response:
-                    yield self._range(operation.message, operation_response)
+                    yield self._try_range(operation.message, operation_response)
             elif isinstance(operation, DecodedPut):
                 self._put(operation, operation_response.response_put)
             else:
@@ -301,12 +314,28 @@ class _Execution:
         yield from delete_steps(writer, lessor, request, response, self._needs_response)
         response.header.revision = writer.revision
 
+    def _try_range(self, request: RangeRequest, operation: ResponseOp) -> int:
+        """Like `_range`. In a Txn that writes, damage fails the response, but not the entry."""
+        try:
+            return self._range(request, operation)
+        except READ_ERRORS as error:
+            if self._writer is None:
+                for one in self._open_ranges:
+                    one.reader.close()
+                raise
+            self._writer.fail_response(error)
+            return 1
+
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Open a range and read its first step if the budget allows. Return the number of rows visited."""
         revision, reader = self._reader.revision, self._reader.open_range(request)
         kvs: list[bytes] = []
         if self._range_rows < reader.rows_max and self._bytes_left > 0:
-            kvs = reader.read(0, self._bytes_left)
+            try:
+                kvs = reader.read(0, self._bytes_left)
+            except READ_ERRORS:
+                reader.close()
+                raise
             self._range_rows += reader.rows
             self._bytes_left -= sum(map(len, kvs))
         if not reader.at_end:

@@ -9,7 +9,8 @@ There are three checks, as in etcd:
 - Feature gate InitialCorruptCheck: a member with existing data compares its hash with its peers' at startup,
   and refuses to start if they differ.
 
-Members that do not respond, or that have a different compact revision, are ignored.
+Members that do not respond, or that have a different compact revision, are ignored. A member that knows
+of damage in its database gives no hash and raises no alarm, because the alarm would stop the healthy members.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def check_before_start(
 
     def hashed(ours: HashKV | None, error: Exception | None) -> None:
         if ours is None:
-            done(error)
+            done(None if member.state.damage.is_found else error)
         else:
             peers.fetch_hashes(ours.revision, lambda hashes: compare(ours, hashes))
 
@@ -185,6 +186,8 @@ class CorruptionMonitor:
                 self._raise_alarm(member_id, revision)
 
     def _raise_alarm(self, member_id: int, revision: int) -> None:
+        if self._member.state.damage.is_found:
+            return
         self._member.log.error("found hash mismatch", **{"peer-id": f"{member_id:x}", "revision": revision})
         if (CORRUPT, member_id) in self._member.state.alarms.active:
             return

@@ -5,20 +5,22 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.server.errors import Stopped, TooManyRequests
+from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.errors import DataLoss, ServerError, Stopped, TooManyRequests
 from etcdpy.state.mvcc import HashAllJob, MvccError
-from etcdpy.storage.backend import BackendError
+from etcdpy.storage.backend import READ_ERRORS, BackendError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.member import Member
     from etcdpy.state.mvcc import HashJob, HashKV, Store
 
     Done = Callable[[Any, Exception | None], None]
 
 # Maximum number of queued hash requests. Identical requests count as one.
 WAITING_MAX: Final = 64
+_ERRORS: tuple[type[Exception], ...] = (MvccError, BackendError, ServerError, *READ_ERRORS)
 
 
 class _Request:
@@ -35,20 +37,20 @@ class _Request:
 class Hashing:
     """Computes hashes one at a time for clients, peers and corruption checks."""
 
-    def __init__(self, scheduler: Scheduler, current_store: Callable[[], Store]) -> None:
-        self._current_store = current_store
+    def __init__(self, member: Member) -> None:
+        self._member = member
         self._waiting: deque[_Request] = deque()
-        self._job = scheduler.job("hashes", self._step, self._waiting.__len__)
+        self._job = member.scheduler.job("hashes", self._step, self._waiting.__len__)
 
     def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
         """Compute HashKV at a revision, or at the current revision if `revision` is 0.
 
         For the revision of a recent compaction, the result is that compaction's hash, as in etcd.
         """
-        store = self._current_store()
+        store = self._member.state.store
         compactor = store.compactor
         known = compactor.hashes.known(revision)
-        if known is not None:
+        if known is not None and not self._member.state.damage.is_found:
             done(known, None)
             return
         computed_at = revision or store.revision
@@ -63,7 +65,7 @@ class Hashing:
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Flush the backend, then hash all the data that a snapshot would contain."""
-        store = self._current_store()
+        store = self._member.state.store
         backend = store.backend
 
         def flushed(error: BackendError | None) -> None:
@@ -93,15 +95,18 @@ class Hashing:
         if not self._waiting:
             return False
         request = self._waiting[0]
+        guard = DamageGuard(self._member)
         try:
-            if self._current_store() is not request.store:
+            if self._member.state.damage.is_found:  # a hash that differs would raise the CORRUPT alarm
+                raise guard.refusal or DataLoss("the database is damaged")
+            if self._member.state.store is not request.store:
                 raise Stopped  # a snapshot from the leader has replaced the store
             if request.running is None:
                 request.running = request.start()
             if request.running.step():
                 return True
-        except (MvccError, BackendError, Stopped) as error:
-            self._end(None, error)
+        except _ERRORS as error:
+            self._end(None, guard.explain(error))
         else:
             self._end(request.running.result, None)
         return bool(self._waiting)

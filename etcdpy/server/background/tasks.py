@@ -63,7 +63,7 @@ class BackgroundTasks:
         self.force_flag = force_flag
         self.observer: LogObserver | None = None
         self.transfers = SnapshotTransfers()
-        self.hashing = Hashing(scheduler, lambda: member.state.store)
+        self.hashing = Hashing(member)
         self.corruption = CorruptionMonitor(member, peers.calls, self.hashing)
         self.space = Space(member, storage, peers, self.transfers, platform)
         self.publishing = Publishing(member)

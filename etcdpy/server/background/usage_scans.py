@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.usage_pb2 import UsageAlarm
 from etcdpy.server.apply.alarms import name_of
-from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.errors import ServerError, TooManyRequests
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
-from etcdpy.storage.backend import BackendError
+from etcdpy.storage.backend import READ_ERRORS, BackendError
 from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
@@ -29,6 +30,7 @@ STEPS_PER_PROGRESS: Final = 256
 FREE_SHARE_MIN: Final = 0.05
 FREE_BYTES_MIN: Final = 80 << 20
 FREE_BYTES_PLENTY: Final = 1 << 30
+_ERRORS: tuple[type[Exception], ...] = (BackendError, ServerError, *READ_ERRORS)
 
 
 class UsageCaller(Protocol):
@@ -102,7 +104,9 @@ class UsageScans:
     def _continue(self, scan: _Scan) -> bool:
         """Run one step of a scan and report its progress or result. Return whether it is unfinished."""
         result: UsageReport | Exception
+        guard = DamageGuard(self._member)
         try:
+            guard.check_serving()
             if scan.reader.step(self._member.state.store):
                 scan.steps += 1
                 if scan.steps % STEPS_PER_PROGRESS == 0:
@@ -112,8 +116,8 @@ class UsageScans:
             result = scan.sums.finish()
             result.has_history = True
             self._describe_database(result.database, scan.compacted_at_start)
-        except BackendError as error:
-            result = error
+        except _ERRORS as error:
+            result = guard.explain(error)
         for caller in scan.callers:
             caller.finish(result)
         return False

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import name_of
+from etcdpy.server.damage_guard import quoted
 from etcdpy.state.cluster.version import Version
 
 if TYPE_CHECKING:
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 # The storage version reported for etcd 3.5 and earlier clusters, which do not store one.
 FIRST_SCHEMA: Final = Version(3, 5)
+DAMAGED: Final = "etcdserver: damaged database: "
+FINDINGS_SHOWN: Final = 10
 
 
 class StatusReport:
@@ -46,6 +49,7 @@ class StatusReport:
             membership.cluster_version,
             membership.downgrade,
             _alarm_texts(state) if state.alarms.active else (),
+            _damage_texts(state) if state.damage.is_found else (),
         )
         if values != self._cached_for:
             self._encoded = self._message().SerializeToString()
@@ -63,7 +67,7 @@ class StatusReport:
             raftIndex=member.commit_index,
             raftTerm=member.raft_term,
             raftAppliedIndex=member.applied_index,
-            errors=errors + _alarm_texts(state),
+            errors=errors + _alarm_texts(state) + _damage_texts(state),
             isLearner=member.is_learner,
             storageVersion=storage_version(state),
             dbSizeQuota=state.quota.limit_bytes,
@@ -90,6 +94,18 @@ def versions_json(state: State) -> bytes:
         "storage": storage_version(state) or "unknown",
     }
     return json.dumps(versions, separators=(",", ":")).encode()
+
+
+def _damage_texts(state: State) -> list[str]:
+    """Describe the first findings. With authentication, name no keys: every user can read this."""
+    findings = state.damage.findings
+    texts = [
+        DAMAGED + one.reason + (f" (key {quoted(one.key)})" if one.key and not state.auth.is_enabled else "")
+        for one in findings[:FINDINGS_SHOWN]
+    ]
+    if len(findings) > FINDINGS_SHOWN:
+        texts.append(f"{DAMAGED}{len(findings) - FINDINGS_SHOWN} more findings")
+    return texts
 
 
 def _alarm_texts(state: State) -> list[str]:

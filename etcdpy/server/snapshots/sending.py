@@ -6,10 +6,12 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from etcdpy.server.damage_guard import DamageGuard
 from etcdpy.server.errors import Stopped, TooManyRequests
 from etcdpy.server.snapshots.contents import describe
 from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
 from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAborted, SnapshotReader
+from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.bolt.errors import KeyTooLong
 
 if TYPE_CHECKING:
@@ -66,6 +68,7 @@ class SnapshotSender:
         self, member: Member, timer: Timer, worker: Worker, writable_bytes: Callable[[], int | None]
     ) -> None:
         self._member = member
+        self._guard = DamageGuard(member)
         self._writable_bytes = writable_bytes
         self._timer = timer
         self._worker = worker
@@ -120,6 +123,7 @@ class SnapshotSender:
         snapshot = OpenSnapshot(
             self._member.state.store,
             self._member.clock,
+            self._guard,
             is_for_followers=is_for_followers,
             has_extension=has_extension,
         )
@@ -166,6 +170,9 @@ class SnapshotSender:
                 return True
         except KeyTooLong as error:  # a user or role name is too long for bbolt
             self._abort(snapshot, str(error))
+            return False
+        except READ_ERRORS as error:
+            self._end(preparation, SnapshotAborted("the database is damaged", self._guard.explain(error)))
             return False
         preparation.steps = None
         if not snapshot.has_extension:

@@ -14,7 +14,7 @@ from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt
-from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, READ_ERRORS, Bucket
 from etcdpy.storage.backend.reader import AFTER
 
 if TYPE_CHECKING:
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.apply.steps import Steps
+    from etcdpy.server.damage_guard import Guard
     from etcdpy.state.mvcc import Store
-    from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.long_keys import Row
 
 # Approximate bytes of values read per step. Each reader buffers this much until the receiver consumes it.
@@ -35,11 +35,16 @@ _DESCRIBED = (Bucket.META, Bucket.CLUSTER, Bucket.MEMBERS, Bucket.MEMBERS_REMOVE
 
 
 class SnapshotAborted(OSError):
-    """The member aborted a snapshot before it was completely read."""
+    """The member aborted a snapshot before it was completely read.
 
-    def __init__(self, reason: str) -> None:
+    Attributes:
+        damage: the error for a client, if the cause is a damaged database.
+    """
+
+    def __init__(self, reason: str, damage: Exception | None = None) -> None:
         super().__init__(f"the snapshot was aborted: {reason}")
         self.reason = reason
+        self.damage = damage
 
 
 class CopiedRows:
@@ -74,8 +79,15 @@ class OpenSnapshot:
     layout: bolt.DatabaseLayout
 
     def __init__(
-        self, store: Store, clock: Callable[[], float], *, is_for_followers: bool, has_extension: bool = False
+        self,
+        store: Store,
+        clock: Callable[[], float],
+        guard: Guard,
+        *,
+        is_for_followers: bool,
+        has_extension: bool = False,
     ) -> None:
+        self._guard = guard
         self._store = store
         self._clock = clock
         self.is_for_followers = is_for_followers
@@ -106,17 +118,18 @@ class OpenSnapshot:
     def prepare(self, described: CopiedRows) -> Steps[None]:
         """Copy the small buckets and compute the file size, in steps. Fill `described` for `describe`."""
         with self._store.backend.view() as view:
+            view.check_last_record()
             last = view.last(Bucket.KEY)
             self._end = b"" if last is None else last[0] + AFTER
             if last is not None:
                 self.revision = max(self.revision, main_of(last[0]))
             for bucket in _DESCRIBED:
                 if bucket is not Bucket.V2 or self.has_extension:
-                    for rows in self._small_bucket(view, bucket):
+                    for rows in view.whole(bucket, self._store.rows_max):
                         described.buckets[bucket].update(rows)
                         yield len(rows)
             for bucket in _COPIED:
-                for rows in self._small_bucket(view, bucket):
+                for rows in view.whole(bucket, self._store.rows_max):
                     self._keep(self._builder.add(rows))
                     yield len(rows)
                 self._keep(self._builder.end_bucket(NAMES[bucket]))
@@ -131,12 +144,6 @@ class OpenSnapshot:
         builder.end_bucket(NAMES[Bucket.KEY])
         builder.finish()
         self.layout = builder.layout
-
-    def _small_bucket(self, view: Reader, bucket: Bucket) -> Iterator[list[Row]]:
-        start = b""
-        while rows := next(view.pieces(bucket, start, None, self._store.rows_max), []):
-            yield rows
-            start = rows[-1][0] + AFTER
 
     def _keep(self, pages: bytes) -> None:
         self._copied.append(pages)
@@ -163,9 +170,14 @@ class OpenSnapshot:
         yield self.layout.encode()
         yield from self._copied
         builder, records = self._builder.fork(encode=True), 0
-        for rows in self._record_lists():
-            records += len(rows)
-            yield builder.add(rows)
+        try:
+            for rows in self._record_lists():
+                records += len(rows)
+                yield builder.add(rows)
+        except READ_ERRORS as error:
+            damage = self._guard.explain(error)
+            self.close(SnapshotAborted("the database is damaged", damage))
+            self.check()
         last = builder.end_bucket(NAMES[Bucket.KEY]) + builder.finish()
         if (builder.layout, records) != (self.layout, self._records):
             raise SnapshotAborted("the records have changed while they were read")
@@ -174,7 +186,7 @@ class OpenSnapshot:
     def check(self) -> None:
         """Raise SnapshotAborted if the rest of the file cannot be read."""
         if self.error is not None:
-            raise SnapshotAborted(self.error.reason)
+            raise SnapshotAborted(self.error.reason, self.error.damage)
         if self._store.backend.failure is not None:
             raise SnapshotAborted(str(self._store.backend.failure))
 

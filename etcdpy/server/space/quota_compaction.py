@@ -18,7 +18,7 @@ from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space_report import has_room
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import READ_ERRORS, Bucket
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
 
@@ -106,7 +106,7 @@ class HistorySearch:
 
     def _count(self, record: bytes) -> bool:
         """Add a record's size to `freed_bytes`. Return whether the record exists."""
-        value = self.store.backend.get(Bucket.KEY, record)
+        value = self.store.backend.unchecked_record(record)  # only its size is used
         if value is not None:
             self.freed_bytes += record_bytes(len(record) + len(value))
         return value is not None
@@ -181,11 +181,17 @@ class QuotaCompaction:
         assert search is not None, "no search is running"
         if not search.is_for(store):
             self._search, self._is_busy = None, False
-        elif search.step(self._member.scheduler.rows_max):
-            return True
+            return False
+        try:
+            if search.step(self._member.scheduler.rows_max):
+                return True
+        except READ_ERRORS as error:
+            if not self._member.report_damage(error):
+                raise
+            self._pause()
         else:
-            self._search = None
             self._propose(search)
+        self._search = None
         return False
 
     def _propose(self, search: HistorySearch) -> None:

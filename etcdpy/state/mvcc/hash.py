@@ -199,7 +199,7 @@ class HashAllJob:
     def _run(self, view: Reader) -> Iterator[int]:
         for bucket in ETCD_BUCKETS:
             self.result = extend(self.result, NAMES[bucket])
-            for rows in view.pieces(bucket, b"", None):
+            for rows in view.whole(bucket):
                 if bucket is Bucket.META:
                     rows = [row for row in rows if row[0] not in _NOT_HASHED]
                 for start in range(0, len(rows), STEP_ROWS):

@@ -37,7 +37,7 @@ from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, main_of
 from etcdpy.state.mvcc.txn import WriteTxn
 from etcdpy.state.mvcc.values import Values
-from etcdpy.storage.backend import Backend, BackendError, Bucket
+from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
 _KEY: Final = Bucket.KEY.value
@@ -100,7 +100,10 @@ class Store:
         entry = self.backend.get(_INDEX, key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
             return None
-        return self._values.read(entry)
+        kv = self._values.read(entry)
+        if key_of(kv) != key:
+            raise BackendCorrupt(f"the index points to another key's record at revision {main_of(entry)}")
+        return kv
 
     @property
     def next_revision(self) -> bytes:
@@ -171,6 +174,13 @@ class Store:
     def read_value(self, entry: bytes) -> bytes:
         """Return the KeyValue of a live index entry."""
         return self._values.read_many([entry], kept=False)[0]
+
+    def check_values(self, key: bytes, range_end: bytes) -> Iterator[int]:
+        """Read the current values of a range, so that damage raises. Yield the cost of each key in rows."""
+        for _, entry in self.index_rows(key, range_end):
+            is_live = len(entry) != TOMBSTONE_BYTES
+            kv = self._values.read_many([entry], kept=not range_end)[0] if is_live else b""
+            yield 1 + (len(kv) >> 12)
 
     def attached_keys(self, lease_id: int) -> Iterator[bytes]:
         """Yield the keys of a lease in order. Safe to interleave with writes."""

@@ -21,7 +21,7 @@ from etcdpy.state.mvcc.key_index import (
     move_attachment,
 )
 from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, TOMBSTONE_MARK, Event, encode_revision
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import READ_ERRORS, Bucket
 
 if TYPE_CHECKING:
     from etcdpy.proto.rpc_pb2 import RangeRequest
@@ -35,7 +35,11 @@ _SPAN_EVENTS: Final = 256
 
 
 class WriteTxn:
-    """A write transaction, opened by `Store.begin` and closed by `end`. Only one is open at a time."""
+    """A write transaction, opened by `Store.begin` and closed by `end`. Only one is open at a time.
+
+    Attributes:
+        read_error: the damage that a read for the response has found. The writes do not depend on it.
+    """
 
     __slots__ = (
         "_backend",
@@ -48,6 +52,7 @@ class WriteTxn:
         "_operations",
         "_spans",
         "_store",
+        "read_error",
     )
 
     def __init__(self, store: "Store") -> None:
@@ -62,6 +67,7 @@ class WriteTxn:
         # The key and index entry cached by `current_before_write`. Valid until the first write.
         self._found_key = b""
         self._found_entry: bytes | None = None
+        self.read_error: Exception | None = None
 
     @property
     def revision(self) -> int:
@@ -133,6 +139,11 @@ class WriteTxn:
         self._operations += 1
         return self._store.open_range(request)
 
+    def fail_response(self, error: Exception) -> None:
+        """Record that a read for the response has failed with one of `READ_ERRORS`, and allow more reads."""
+        error.__traceback__ = None  # it refers to this transaction
+        self.read_error = self._backend.explain(error)
+
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
         assert key, "a key has at least one byte"
         metrics = self._metrics
@@ -196,7 +207,14 @@ class WriteTxn:
                 yield b"", b""
             else:
                 self._delete(row_key, entry)
-                yield row_key, self._store.read_value(entry) if with_values else b""
+                yield row_key, self._value_for_response(entry) if with_values else b""
+
+    def _value_for_response(self, entry: bytes) -> bytes:
+        try:
+            return self._store.read_value(entry)
+        except READ_ERRORS as error:
+            self.fail_response(error)
+            return b""
 
     def _delete(self, key: bytes, entry: bytes) -> None:
         backend = self._backend

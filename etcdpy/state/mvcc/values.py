@@ -3,9 +3,8 @@
 from itertools import islice
 from typing import Final
 
-from etcdpy.state.mvcc.errors import CorruptStore
-from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage.backend import Backend, Bucket, DamagedRecord
 
 _KEY: Final = Bucket.KEY.value
 
@@ -57,7 +56,7 @@ class Values:
     def _load(self, revision: bytes, kept: bool) -> bytes:
         data = self._backend.get(_KEY, revision)
         if data is None:
-            raise CorruptStore(f"no record at revision {main_of(revision)}")
+            raise DamagedRecord(revision)
         if kept:
             self._cache[revision] = data
             size = len(data) + CACHE_ENTRY_BYTES

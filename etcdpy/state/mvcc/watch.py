@@ -27,6 +27,7 @@ from etcdpy.state.mvcc.watch_history import HistoryPass
 from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, EmptyWatchRange, Watcher, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
+from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -90,6 +91,7 @@ class WatchHub:
     Attributes:
         pending_revisions: the number of revisions with events for `flush` to deliver.
         on_unsynced: called when `catch_up` has new work, so that the owner can schedule it.
+        explain: called with the error of a read that has found damage. Returns the error for the watchers.
     """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
@@ -111,6 +113,7 @@ class WatchHub:
         self.delivered_events = 0
         self.delivered_responses = 0
         self.on_unsynced: Callable[[], None] = _do_nothing
+        self.explain: Callable[[Exception], Exception] = _unchanged
 
     # State.
 
@@ -270,12 +273,24 @@ class WatchHub:
                 # Cap the backlog count here, because no flush will follow to reset it.
                 self._unsent_matches = min(self._unsent_matches, self._rows_max)
             return
+        self._encode(revision, events, positions_by_group)
+
+    def _encode(
+        self, revision: int, events: Sequence[Event], positions_by_group: dict[WatcherGroup, list[int]]
+    ) -> None:
         self.pending_revisions += 1
         encoder = EventEncoder(self._store.previous)
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
-            fields = [encoder.encode(position, events[position], prev_kv) for position in positions]
-            self._add_pending(group, revision, fields)
+            try:
+                fields = [encoder.encode(position, events[position], prev_kv) for position in positions]
+            except READ_ERRORS as error:
+                # A previous value is damaged. A catch-up pass ends these watchers after their earlier events.
+                self.explain(error)
+                self._close_pending()
+                self._defer(list(group.watchers), revision)
+            else:
+                self._add_pending(group, revision, fields)
 
     def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
         """Publish a revision without its events. Affected watchers read them from the store later.
@@ -422,7 +437,14 @@ class WatchHub:
         for hold in self._watchers.holds:
             if not hold.is_broken:
                 oldest = min(oldest, hold.revision)
-        history = HistoryPass(self._store, first, self._revision, oldest, self._rows_max)
+        try:
+            history = HistoryPass(self._store, first, self._revision, oldest, self._rows_max, self.explain)
+        except READ_ERRORS as error:
+            # Watchers at later revisions may not need the damaged record, so they get passes of their own.
+            explained = self.explain(error)
+            for watcher in list(islice(self._readers_at(first), watchers_max)):
+                self._end_unreadable(watcher, explained)
+            return None
         watchers: list[Watcher] = []
         if not history.is_large:
             for revision in sorted(
@@ -433,7 +455,7 @@ class WatchHub:
                     break
         elif sum(other.is_large for other in self._passes) < LARGE_PASSES_MAX:
             watchers += self._readers_at(first)
-        history.start(watchers, self._deliver_history)
+        history.start(watchers, self._deliver_history, self._end_unreadable)
         return history
 
     def _choose_revision(self, revisions: list[int]) -> int:
@@ -491,6 +513,11 @@ class WatchHub:
             self._move(watcher, Cause.REFUSED, watcher.next_revision)
         else:
             self._move(watcher, Cause.CAUGHT_UP if last == self._revision else Cause.READ_SOME, last + 1)
+
+    def _end_unreadable(self, watcher: Watcher, error: Exception) -> None:
+        if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
+            self._move(watcher, Cause.UNREADABLE, watcher.next_revision)
+            watcher.sink.unreadable(watcher, error)
 
     def hold_back(self, sink: WatchSink) -> None:
         """Delay compactions for the watchers whose responses `sink` refuses, until `resume` is called.
@@ -570,6 +597,10 @@ class WatchHub:
 
 def _do_nothing() -> None:
     pass
+
+
+def _unchanged(error: Exception) -> Exception:
+    return error
 
 
 def _send_progress(watcher: Watcher, revision: int | None) -> None:

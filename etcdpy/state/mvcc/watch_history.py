@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fields
 from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
+from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watcher import WatchableStore, Watcher
+
+    Deliver = Callable[[Watcher, EncodedEvents | None, int], None]
+    Fail = Callable[[Watcher, Exception], None]
 
 # Maximum bytes of key-values read per step.
 CATCH_UP_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -43,12 +47,13 @@ class _History:
 class HistoryPass:
     """One catch-up pass over past events. Call `start`, then `step` until it returns False, then `close`.
 
-    The constructor already reads the first rows.
+    The constructor already reads the first rows, and raises one of `READ_ERRORS` if they are damaged.
 
     Args:
         first: the first revision to read.
         end: the newest revision that may be read.
         oldest: the oldest revision that no compaction has touched.
+        explain: see `WatchHub.explain`.
 
     Attributes:
         last: the last revision of the pass.
@@ -56,15 +61,24 @@ class HistoryPass:
         revisions: the revisions that the watchers in this pass need next.
     """
 
-    def __init__(self, store: WatchableStore, first: int, end: int, oldest: int, rows_max: int) -> None:
+    def __init__(
+        self,
+        store: WatchableStore,
+        first: int,
+        end: int,
+        oldest: int,
+        rows_max: int,
+        explain: Callable[[Exception], Exception],
+    ) -> None:
+        self._explain = explain
         self._store = store
         self._first = first
         self._oldest = oldest
         self._rows_max = rows_max
-        self._hold: ReadHold = store.hold(max(first - 1, oldest))
         self._events = store.events_between(first, end)
         self._rows: list[Event] = []
         self._has_more = self._read_rows()
+        self._hold: ReadHold = store.hold(max(first - 1, oldest))
         self.is_large = self._has_more and self._rows[-1].mod_revision == first
         self.last = max(first, self._rows[-1].mod_revision - 1) if self._has_more else end
         self.revisions: list[int] = []
@@ -73,14 +87,14 @@ class HistoryPass:
         # For a large revision: each group's events from earlier steps, joined into parts, and their count.
         self._parts: dict[WatcherGroup, list[bytes]] = {}
         self._counts: dict[WatcherGroup, int] = {}
+        # The groups that need a damaged record, with the last such revision and the error.
+        self._unreadable: dict[WatcherGroup, tuple[int, Exception]] = {}
         self._steps: Iterator[bool] = iter(())
 
-    def start(
-        self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
-    ) -> None:
-        """Start serving `watchers`. For each, call `deliver(watcher, missed events or None, last)`."""
+    def start(self, watchers: list[Watcher], deliver: Deliver, fail: Fail) -> None:
+        """Serve `watchers`. For each, call `deliver(watcher, missed events or None, last)` or `fail`."""
         self.revisions = list({watcher.next_revision for watcher in watchers})
-        self._steps = self._run(watchers, deliver)
+        self._steps = self._run(watchers, deliver, fail)
 
     def step(self) -> bool:
         """Run one step and return whether work remains. The pass aborts if a compaction broke its hold."""
@@ -90,9 +104,7 @@ class HistoryPass:
         """Let compactions continue."""
         self._hold.release()
 
-    def _run(
-        self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
-    ) -> Iterator[bool]:
+    def _run(self, watchers: list[Watcher], deliver: Deliver, fail: Fail) -> Iterator[bool]:
         rows = 0
         for watcher in watchers:
             if rows >= self._rows_max:
@@ -103,9 +115,17 @@ class HistoryPass:
         yield from self._match_rows()
         while self.is_large and self._has_more and self._rows[-1].mod_revision == self._first:
             yield True
-            self._has_more = self._read_rows()
+            self._read_more()
             yield from self._match_rows()
-        yield from self._deliver(deliver)
+        yield from self._deliver(deliver, fail)
+
+    def _read_more(self) -> None:
+        """Read the next rows of a large revision. All watchers of the pass need them."""
+        try:
+            self._has_more = self._read_rows()
+        except READ_ERRORS as error:
+            self._has_more, self._rows = False, []
+            self._unreadable = dict.fromkeys(self._readers.groups(), (self._first, self._explain(error)))
 
     def _read_rows(self) -> bool:
         """Read one step's rows, plus an extra row to detect a revision's end. Return whether more remain."""
@@ -140,13 +160,22 @@ class HistoryPass:
                     history = self._histories.get(group)
                     if history is None:
                         history = self._histories[group] = _History()
-                    field = encoder.encode(position, event, group.prev_kv)
+                    field = self._encode(encoder, position, group)
                     history.revisions.append(revision)
                     history.fields.append(field)
                     matches += len(field) >> 10
             if matches >= matches_max:
                 self.last = revision
         self._join_histories()
+
+    def _encode(self, encoder: EventEncoder, position: int, group: WatcherGroup) -> bytes:
+        """Encode a row for a group. If that fails, no watcher receives the result."""
+        event = self._rows[position]
+        try:
+            return encoder.encode(position, event, group.prev_kv)
+        except READ_ERRORS as error:
+            self._unreadable[group] = event.mod_revision, self._explain(error)
+            return b""
 
     def _previous(self, event: Event) -> bytes | None:
         return self._store.held_previous(event) if event.mod_revision > self._oldest else None
@@ -165,7 +194,7 @@ class HistoryPass:
             self._counts[group] = self._counts.get(group, 0) + len(fields)
         self._histories = {}
 
-    def _deliver(self, deliver: Callable[[Watcher, EncodedEvents | None, int], None]) -> Iterator[bool]:
+    def _deliver(self, deliver: Deliver, fail: Fail) -> Iterator[bool]:
         rows = 0
         for group in self._readers.groups():
             # Watchers at the same revision share the same bytes.
@@ -176,6 +205,10 @@ class HistoryPass:
                     yield True
                 revision = watcher.next_revision
                 if watcher.state is not WatcherState.UNSYNCED or revision > self.last + 1:
+                    continue
+                if group in self._unreadable and revision <= self._unreadable[group][0]:
+                    rows += WATCHER_ROWS
+                    fail(watcher, self._unreadable[group][1])
                     continue
                 if revision not in batches:
                     batches[revision] = self._events_from(group, revision)

@@ -37,6 +37,7 @@ class Cause(IntEnum):
     READ_SOME = auto()  # it has received some of its missed revisions
     CAUGHT_UP = auto()  # it has received all of its missed revisions
     COMPACTED = auto()  # its next revision is compacted
+    UNREADABLE = auto()  # it needs a damaged record
     REFUSED = auto()  # its sink has refused a response
     RESUMED = auto()  # its sink accepts responses again
     CANCELLED = auto()
@@ -67,6 +68,7 @@ TRANSITIONS: Final[dict[WatcherState, dict[Cause, WatcherState]]] = {
         Cause.CAUGHT_UP: WatcherState.SYNCED,
         Cause.REFUSED: WatcherState.VICTIM,
         Cause.COMPACTED: WatcherState.CLOSED,
+        Cause.UNREADABLE: WatcherState.CLOSED,
         Cause.CANCELLED: WatcherState.CLOSED,
     },
     WatcherState.VICTIM: {
@@ -125,6 +127,9 @@ class WatchSink(Protocol):
 
     def compacted(self, watcher: Watcher, compact_revision: int) -> None:
         """End the watcher, because history that it still needs was compacted."""
+
+    def unreadable(self, watcher: Watcher, error: Exception) -> None:
+        """End the watcher, because it needs a damaged record. `error` comes from `WatchHub.explain`."""
 
     def progress(self, watcher: Watcher, revision: int) -> None:
         """Send a progress response: the watcher has all events up to `revision`."""

@@ -39,6 +39,7 @@ Read `layers` first, then `backend`.
 from etcdpy.storage.backend.backend import Backend
 from etcdpy.storage.backend.buckets import ETCD_BUCKETS, NAMES, Bucket
 from etcdpy.storage.backend.errors import (
+    READ_ERRORS,
     BackendClosed,
     BackendCorrupt,
     BackendError,
@@ -59,6 +60,7 @@ __all__ = [
     "BackendFull",
     "BackendCorrupt",
     "DamagedRecord",
+    "READ_ERRORS",
     "BackendLocked",
     "BackendClosed",
     "explained",

@@ -54,6 +54,10 @@ class DamagedRecord(BackendCorrupt):
         self.record = record
 
 
+# What a read of a damaged database can raise. Pass the error to `Backend.explain` before reading again.
+READ_ERRORS: Final[tuple[type[Exception], ...]] = (BackendCorrupt, lmdb.Error)
+
+
 class BackendLocked(BackendError):
     """Another member or tool has opened the file."""
 

@@ -96,6 +96,10 @@ class WatchClient:
         self.last_revision = compact_revision - 1
         self._watcher = None
 
+    def unreadable(self, watcher: Watcher, error: Exception) -> None:
+        """Continue from the same revision later, because the member's database is damaged."""
+        self._watcher = None
+
     def progress(self, watcher: Watcher, revision: int) -> None:
         """Check that all events up to this revision have arrived."""
         if revision > self.last_revision:

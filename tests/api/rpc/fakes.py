@@ -22,6 +22,7 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.short_writes import apply_short_txn
 from etcdpy.server.counters import MemberMetrics
+from etcdpy.server.damage_guard import Guard
 from etcdpy.server.errors import NotSupported, ServerError
 from etcdpy.server.proposals import Done, RequestIds, Result
 from etcdpy.server.scheduler import Scheduler
@@ -269,6 +270,8 @@ class FakeMember:
     is_learner: bool = False
     applied_index: int = 0
     is_capable: bool = True
+    is_damaged: bool = False
+    guard: Guard = field(default_factory=Guard)
     refusal: str = ""
     config: FakeConfig = field(default_factory=FakeConfig)
     has_free_space: bool = True

@@ -13,6 +13,7 @@ from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.net.http2 import PREFACE, Engine, Limits
 from etcdpy.net.http2.hpack import Decoder, encode_static
+from etcdpy.server.damage_guard import Guard
 from etcdpy.server.scheduler import Scheduler
 from tests.api.rpc.clocks import FakeClock
 from tests.net.http2 import wire
@@ -55,6 +56,8 @@ class NoMember:
     """A stand-in for the member, with only what the router needs."""
 
     is_capable = True
+    is_damaged = False
+    guard = Guard()
     is_learner = False
     leader_id = 1
     state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False))

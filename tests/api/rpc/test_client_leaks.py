@@ -118,7 +118,7 @@ class ServerUnderTest:
         listeners, member = self.listeners, self.member
         await wait_until(lambda: len(listeners.port.connections) <= connections)
         self.release()
-        listeners.port.router.leader_requirement.check()
+        listeners.port.router.run_checks()
         for _ in range(20):
             await asyncio.sleep(0)
         assert len(listeners.port.deadlines) == 0

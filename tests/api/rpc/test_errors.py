@@ -26,9 +26,14 @@ def leaf_classes(base: type[Exception]) -> set[type[Exception]]:
 
 
 def test_every_server_and_membership_error_has_a_row() -> None:
-    # These have no fixed text: they name what is not supported, or how many keys fit.
+    # These have no fixed text: they name what is not supported, how many keys fit, or what is damaged.
     expected = leaf_classes(errors.ServerError) | leaf_classes(MembershipError) | {errors.Timeout}
-    assert expected - set(TABLE) == {errors.NotSupported, errors.NoRoomToDelete}
+    assert expected - set(TABLE) == {
+        errors.NotSupported,
+        errors.NoRoomToDelete,
+        errors.DataLoss,
+        errors.UnreadableResponse,
+    }
     assert to_rpc_error(errors.NoRoomToDelete(100)).code == Code.RESOURCE_EXHAUSTED
 
 

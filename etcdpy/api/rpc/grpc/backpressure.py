@@ -25,8 +25,9 @@ from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.net.http2 import QueueMemory
+from etcdpy.server.damage_guard import Guard
 from etcdpy.server.scheduler import Lane, Scheduler, Work
 
 if TYPE_CHECKING:
@@ -298,6 +299,7 @@ class Backpressure:
             that queueing does not delay their timeouts.
 
     Attributes:
+        guard: the member's guard, through which each call can report damage (`Call.fail_with`).
         memory: the memory used by all responses.
         request_bytes: the size of all unanswered requests.
         socket_bytes: the bytes in transport write buffers that the sockets have not accepted yet.
@@ -313,6 +315,7 @@ class Backpressure:
     def __init__(self, scheduler: Scheduler, can_commit: Callable[[], bool]) -> None:
         self.scheduler = scheduler
         self._can_commit = can_commit
+        self.guard: Guard = Guard()
         self.memory = QueueMemory()
         self.response_bytes_max = self.request_bytes_max = self.short_bytes = 1 << 60
         self.backlog_bytes_max = BACKLOG_BYTES_MAX
@@ -432,7 +435,7 @@ class Backpressure:
         try:
             waiter.resume()
         except FAULTS as fault:
-            waiter.call.fail(to_rpc_error(fault))
+            waiter.call.fail_with(fault)
 
 
 # Backpressure without limits, for calls that do not come from a transport.

@@ -29,6 +29,7 @@ from mypy_extensions import mypyc_attr
 
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED, Client
 from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED
+from etcdpy.api.rpc.grpc.errors import to_rpc_error
 
 if TYPE_CHECKING:
     from asyncio import BaseTransport
@@ -178,6 +179,10 @@ class Call(ABC):
     def transport(self) -> BaseTransport | None:
         """The client's connection, or None if the call has no connection."""
         return None
+
+    def fail_with(self, error: Exception) -> None:
+        """End the call with the status for an exception. If it shows damage, also report that."""
+        self.fail(to_rpc_error(self.client.shared.guard.explain(error)))
 
     def abort(self, error: RpcError) -> None:
         """End the call with an error that did not come from the service, and call `on_cancel`."""

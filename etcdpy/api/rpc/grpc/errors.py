@@ -70,6 +70,7 @@ FAULTS: tuple[type[Exception], ...] = (
     mvcc.MvccError,
     lease.LeaseError,
     backend.BackendClosed,
+    *backend.READ_ERRORS,
     membership.MembershipError,
     cluster.BadUrl,
     DecodeError,
@@ -172,6 +173,7 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
         "etcdserver: request timed out, leader transfer took too long",
     ),
     errors.Corrupt: (Code.DATA_LOSS, "etcdserver: corrupt cluster"),
+    errors.Damaged: (_UNAVAILABLE, "etcdserver: this member's database is damaged; use another member"),
     errors.CallerCanceled: (Code.CANCELED, "context canceled"),
     errors.CallerDeadline: (Code.DEADLINE_EXCEEDED, "context deadline exceeded"),
     errors.ProposalDropped: (_UNKNOWN, "raft proposal dropped"),
@@ -206,6 +208,8 @@ def to_rpc_error(error: Exception, *, in_stream: bool = False) -> RpcError:
         return RpcError(*row)
     if type(error) in _OWN_CODES:
         return RpcError(_OWN_CODES[type(error)], str(error))
+    if isinstance(error, errors.DataLoss):
+        return RpcError(Code.DATA_LOSS, f"etcdserver: {error}")
     if isinstance(error, errors.NotSupported):
         return RpcError(Code.UNIMPLEMENTED, f"etcdserver: not supported: {error}")
     if isinstance(error, DecodeError):

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
     from etcdpy.server.counters import MemberMetrics
+    from etcdpy.server.damage_guard import Guard
     from etcdpy.server.logins import Caller
     from etcdpy.server.membership_changes import MemberChange
     from etcdpy.server.proposals import Done, RequestIds
@@ -62,6 +63,14 @@ class RoutedMember(Protocol):
     @property
     def is_capable(self) -> bool:
         """Whether this release can serve clients at the current cluster version."""
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether damage has been found in the database. Only then can `guard` refuse a request."""
+
+    @property
+    def guard(self) -> Guard:
+        """The checks for a damaged database."""
 
     @property
     def state(self) -> RoutedState:

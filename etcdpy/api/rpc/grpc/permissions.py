@@ -4,7 +4,7 @@ A caller is identified by a token in the metadata, or by the common name in a ve
 Certificates are used only with `--client-cert-auth`. They are never used for calls through a gateway, because
 the certificate would belong to the gateway and not to the caller (CVE-2018-16886).
 
-Except for `check_user` and `check_admin`, these functions must only be called while `state.auth.is_enabled`.
+Except for `check_user`, `check_admin` and `may_write`, call these functions only while auth is enabled.
 Writes are checked again when they are applied (`server.apply.permissions`).
 """
 
@@ -14,13 +14,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
-from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete
+from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedTxn, MessageTxn, convert_delete
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.wire.kv_requests import DecodedTxn
+    from etcdpy.proto.wire.kv_requests import Operation
     from etcdpy.server.space.delete_size import DeletingRequest
 
 # The metadata key that JSON gateways add to every forwarded RPC.
@@ -103,14 +103,30 @@ def may_delete(member: MemberView, call: Call, request: DeletingRequest) -> bool
     Raises:
         InvalidAuthToken: the token is invalid.
     """
+    if isinstance(request, DeleteRangeRequest):
+        return may_write(member, call, convert_delete(request))
+    if not isinstance(request, LeaseRevokeRequest):
+        return may_write(member, call, MessageTxn(request))
+    info = auth_info(member, call)
+    try:
+        member.state.permissions.check_revoke(info, request)
+    except AuthError:
+        return False
+    return True
+
+
+def may_write(member: MemberView, call: Call, request: Operation) -> bool:
+    """Like `may_delete`, for a decoded put, delete or Txn. Authentication may be disabled."""
+    if not member.state.auth.is_enabled:
+        return True
     info, permissions = auth_info(member, call), member.state.permissions
     try:
-        if isinstance(request, DeleteRangeRequest):
-            permissions.check_delete(info, convert_delete(request))
-        elif isinstance(request, LeaseRevokeRequest):
-            permissions.check_revoke(info, request)
-        else:
-            permissions.check_txn(info, MessageTxn(request))
+        if isinstance(request, DecodedPut):
+            permissions.check_put(info, request)
+        elif isinstance(request, DecodedDelete):
+            permissions.check_delete(info, request)
+        elif isinstance(request, DecodedTxn):
+            permissions.check_txn(info, request)
     except AuthError:
         return False
     return True

@@ -1,13 +1,13 @@
 """The gRPC router: finds the method for an RPC's path and runs the checks that all methods share.
 
 The checks run in etcd's order, so that an RPC with two problems gets the same status as in etcd: cluster
-capabilities, learner status, client version, presence of a leader. Each method does any further checks.
+capabilities, learner status, damage, client version, presence of a leader. Each method does the rest.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
@@ -68,7 +68,8 @@ class OnLearner(Enum):
 class Method:
     """A gRPC method. `handler` receives the call and the request, which is empty for a BIDI_STREAM.
 
-    If `writes` is set, the RPC is delayed while its client has too many proposals in flight.
+    If `writes` is set, the RPC is delayed while its client has too many proposals in flight. Unless
+    `while_damaged` is set, it is refused while the member cannot serve its data (`server.damage_guard`).
     """
 
     path: str
@@ -76,6 +77,7 @@ class Method:
     handler: Callable[[Call, bytes], None]
     on_learner: OnLearner = OnLearner.NEVER
     writes: bool = False
+    while_damaged: bool = False
 
 
 class LeaderRequirement:
@@ -105,6 +107,32 @@ class LeaderRequirement:
             call.abort(error)
 
 
+class DataStreams:
+    """Ends the open streams of a member that can no longer serve its data, so that their clients move on."""
+
+    def __init__(self, member: RoutedMember) -> None:
+        self._member = member
+        self._calls: list[Call] = []
+
+    def track(self, method: Method) -> Method:
+        """Return the method, with a handler that registers its calls if they are streams of data."""
+        if method.kind is Kind.UNARY or method.while_damaged:
+            return method
+        return replace(method, handler=partial(self._start, method.handler))
+
+    def _start(self, handler: Callable[[Call, bytes], None], call: Call, data: bytes) -> None:
+        self._calls.append(call)
+        handler(call, data)
+
+    def check(self) -> None:
+        """Forget the streams that have ended, and abort the others if the member refuses requests."""
+        self._calls = [call for call in self._calls if not call.closed]
+        refusal = self._member.guard.refusal
+        if refusal is not None:
+            for call in self._calls:
+                call.abort(to_rpc_error(refusal))
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Router:
     """Dispatches RPCs to their methods by path.
@@ -116,12 +144,21 @@ class Router:
         self._member = member
         self.work = member.work
         self.backpressure = Backpressure(member.work, lambda: member.leader_id != 0)
-        self._methods = {method.path: method for method in methods}
+        self.backpressure.guard = member.guard
+        streams = DataStreams(member)
+        self._methods = {method.path: streams.track(method) for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
         """The clock for timing RPCs. Set only for `--metrics=extensive` or slow request warnings."""
         self._services = frozenset(path[1:].rpartition("/")[0] for path in self._methods)
         self.leader_requirement = LeaderRequirement(member)
+        self.checks: list[Callable[[], None]] = [self.leader_requirement.check, streams.check]
+        """What `run_checks` calls."""
+
+    def run_checks(self) -> None:
+        """End or update the streams that depend on the member's condition. Call this per election timeout."""
+        for check in self.checks:
+            check()
 
     @property
     def paths(self) -> list[str]:
@@ -147,12 +184,12 @@ class Router:
                 raise NotCapable
             if member.is_learner:
                 _check_learner(method, data)
-            version = metadata.get("client-api-version")
-            if version is not None and not version.isascii():
-                _check_utf8(version)
+            if member.is_damaged and not method.while_damaged:
+                member.guard.check_serving()
+            _check_utf8(metadata.get("client-api-version"))
         except FAULTS as error:
             counts.refused += 1
-            call.fail(to_rpc_error(error))
+            call.fail_with(error)
             return
         try:
             if metadata.get("hasleader") == "true":
@@ -205,7 +242,7 @@ class Router:
             try:
                 self._handle_in_turn(method, call, data)
             except FAULTS as error:
-                call.fail(to_rpc_error(error))
+                call.fail_with(error)
             call.resume_reading()
 
         if not method.kind.has_one_request:
@@ -220,7 +257,8 @@ def _fail(method: Method, call: Call, data: bytes, error: Exception) -> None:
         call.counts.started -= 1
         call.counts.received_bytes -= len(data)
         call.counts = UNCOUNTED
-    call.fail(to_rpc_error(error, in_stream=method.kind is not Kind.UNARY))
+    explained = call.client.shared.guard.explain(error)
+    call.fail(to_rpc_error(explained, in_stream=method.kind is not Kind.UNARY))
 
 
 def _check_learner(method: Method, data: bytes) -> None:
@@ -235,7 +273,9 @@ def _check_learner(method: Method, data: bytes) -> None:
     raise NotSupportedForLearner
 
 
-def _check_utf8(version: str) -> None:
+def _check_utf8(version: str | None) -> None:
+    if version is None or version.isascii():
+        return
     try:
         version.encode()
     except UnicodeEncodeError:

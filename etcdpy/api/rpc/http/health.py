@@ -18,7 +18,7 @@ from etcdpy.net.http1.responses import allow_method, error_response
 from etcdpy.server.apply.alarms import CORRUPT, name_of
 from etcdpy.server.errors import ServerError
 from etcdpy.state.mvcc import MvccError
-from etcdpy.storage.backend import BackendError
+from etcdpy.storage.backend import READ_ERRORS, BackendError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 LIVEZ, READYZ = "livez", "readyz"
 NOT_FOR_LEARNERS = "not supported for learner"
+_READ_ERRORS: tuple[type[Exception], ...] = (MvccError, BackendError, *READ_ERRORS)
 
 
 @dataclass(slots=True)
@@ -111,6 +112,8 @@ class HealthEndpoints:
             name = name_of(alarm.alarm)
             if name not in excluded:
                 return f"ALARM {'UNKNOWN' if name.isdigit() else name}"
+        if not serializable and self._damage():
+            return f"DAMAGED: {self._damage()}"
         if not serializable and self._member.refusal:
             return f"HISTORY MISMATCH: {self._member.refusal}"
         if not serializable and not self._member.leader_id:
@@ -157,17 +160,19 @@ class HealthEndpoints:
         member = self._member
         began = member.clock()
         try:
-            member.state.store.get(b"\0")
-        except (MvccError, BackendError) as error:
+            # A damaged member is alive: a restart would not help, and would interrupt its repair.
+            if not member.is_damaged:
+                member.state.store.get(b"\0")
+        except _READ_ERRORS as error:
             member.metrics.range_ended(arrived, began, member.clock(), success=False)
-            return str(error)
+            return str(error) if member.guard.explain(error) is error else ""
         member.metrics.range_ended(arrived, began, member.clock())
         return ""
 
     async def _read_linearizable(self) -> str:
         member, arrived = self._member, self._member.clock()
-        if member.refusal:
-            return member.refusal
+        if member.refusal or self._damage():
+            return member.refusal or self._damage()
         error: Exception | None = await result_of(member.confirm_read)
         if error is not None:
             member.metrics.requests.observe("range", member.clock() - arrived, success=False)
@@ -177,7 +182,11 @@ class HealthEndpoints:
     async def _check_corruption(self) -> str:
         if self._member.state.alarms.is_active(CORRUPT):
             return f"alarm activated: {name_of(CORRUPT)}"
-        return ""
+        return self._damage()
+
+    def _damage(self) -> str:
+        refusal = self._member.guard.refusal
+        return "" if refusal is None else to_rpc_error(refusal).message
 
     async def _check_not_learner(self) -> str:
         return NOT_FOR_LEARNERS if self._member.is_learner else ""

@@ -215,7 +215,7 @@ class Listeners:
         await start_listeners(self._servers)
         if not self._timers:
             await self.start_metrics()
-        self.every(self._config.election_timeout_ms / 1000, self._router.leader_requirement.check)
+        self.every(self._config.election_timeout_ms / 1000, self._router.run_checks)
 
     def every(self, interval_s: float, action: Callable[[], None]) -> None:
         """Call `action` every `interval_s` seconds, until `stop`."""

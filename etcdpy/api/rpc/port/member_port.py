@@ -48,7 +48,7 @@ def member_listeners(
     """
     router = make_router(
         member,
-        Health(),
+        Health(member.guard),
         stops_on_defragment=config.features["StopGRPCServiceOnDefrag"],
         tracing=tracing,
         further=methods,

@@ -61,7 +61,9 @@ def make_router(
     client = InternalClient(methods, member.work)
     methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
     methods += [*Usage(member).methods(), *Overload(member).methods(), *further]
-    return Router(member, methods) if tracing is None else tracing.make_router(member, methods)
+    router = Router(member, methods) if tracing is None else tracing.make_router(member, methods)
+    router.checks.append(health.notify)
+    return router
 
 
 __all__ = ["Health", "make_router"]

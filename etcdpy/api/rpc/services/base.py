@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from mypy_extensions import mypyc_attr
 
-from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info, may_delete
 from etcdpy.api.rpc.grpc.request_decoding import encode_canonical
 from etcdpy.proto.wire.responses import HeaderEncoder
@@ -76,7 +75,7 @@ class Service:
     def send_result(self, call: Call, result: Result) -> None:
         """Send the response in `result`, with a header for its revision. If it is an error, fail the call."""
         if result.error is not None:
-            call.fail(to_rpc_error(result.error))
+            call.fail_with(result.error)
             return
         body = b"" if result.response is None else result.response.SerializeToString()
         call.reply(self._headers.encode(result.revision, self._member.raft_term) + body)
@@ -84,6 +83,6 @@ class Service:
     def send_result_without_header(self, call: Call, result: Result) -> None:
         """Like `send_result`, but without a header, for the few etcd responses that have none."""
         if result.error is not None:
-            call.fail(to_rpc_error(result.error))
+            call.fail_with(result.error)
             return
         call.reply(b"" if result.response is None else result.response.SerializeToString())

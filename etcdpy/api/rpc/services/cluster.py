@@ -34,7 +34,7 @@ class Cluster(Service):
             Method(service + "MemberAdd", Kind.UNARY, partial(self._change, MemberAddRequest)),
             Method(service + "MemberRemove", Kind.UNARY, partial(self._change, MemberRemoveRequest)),
             Method(service + "MemberUpdate", Kind.UNARY, partial(self._change, MemberUpdateRequest)),
-            Method(service + "MemberList", Kind.UNARY, self.member_list),
+            Method(service + "MemberList", Kind.UNARY, self.member_list, while_damaged=True),
             Method(service + "MemberPromote", Kind.UNARY, partial(self._change, MemberPromoteRequest)),
         ]
 
@@ -45,6 +45,8 @@ class Cluster(Service):
             self.respond(call, MemberListResponse(members=self._member.member_list()), 0)
 
         if decode_request(MemberListRequest, data).linearizable:
+            if self._member.guard.is_halted:  # its list may be out of date, and it cannot catch up
+                self._member.guard.check_serving()
             self._member.confirm_read(partial(run_read, call, read))
         else:
             read()

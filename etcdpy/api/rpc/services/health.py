@@ -11,6 +11,7 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse
+from etcdpy.server.damage_guard import Guard
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
@@ -19,25 +20,30 @@ if TYPE_CHECKING:
 class Health:
     """The health status of the server, for load balancers and probes."""
 
-    def __init__(self) -> None:
+    def __init__(self, guard: Guard | None = None) -> None:
+        self._guard = guard or Guard()
         self._is_serving = True
+        self._notified = self._response()
         self._watchers: set[Call] = set()
 
     def methods(self) -> list[Method]:
         service = "/grpc.health.v1.Health/"
         return [
-            Method(service + "Check", Kind.UNARY, self.check),
-            Method(service + "List", Kind.UNARY, self.list),
-            Method(service + "Watch", Kind.SERVER_STREAM, self.watch),
+            Method(service + "Check", Kind.UNARY, self.check, while_damaged=True),
+            Method(service + "List", Kind.UNARY, self.list, while_damaged=True),
+            Method(service + "Watch", Kind.SERVER_STREAM, self.watch, while_damaged=True),
         ]
 
     def set_serving(self, is_serving: bool) -> None:
         """Set the status, and notify all Watch streams if it has changed."""
-        if is_serving == self._is_serving:
-            return
         self._is_serving = is_serving
-        for call in tuple(self._watchers):
-            call.send(self._response())
+        self.notify()
+
+    def notify(self) -> None:
+        """Send the status to all Watch streams if it has changed."""
+        before, self._notified = self._notified, self._response()
+        for call in tuple(self._watchers) if self._notified != before else ():
+            call.send(self._notified)
 
     def check(self, call: Call, data: bytes) -> None:
         """Respond with the current status."""
@@ -59,6 +65,7 @@ class Health:
             unknown = HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
             call.send(unknown.SerializeToString())
             return
+        self.notify()
         self._watchers.add(call)
         call.on_cancel = lambda: self._watchers.discard(call)
         call.send(self._response())
@@ -67,5 +74,6 @@ class Health:
         return self._status().SerializeToString()
 
     def _status(self) -> HealthCheckResponse:
-        status = HealthCheckResponse.SERVING if self._is_serving else HealthCheckResponse.NOT_SERVING
+        is_serving = self._is_serving and self._guard.refusal is None
+        status = HealthCheckResponse.SERVING if is_serving else HealthCheckResponse.NOT_SERVING
         return HealthCheckResponse(status=status)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from etcdpy.api.rpc.grpc.call import Call
-from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -53,7 +53,7 @@ class InternalCall(Call):
         try:
             methods[self.path].handler(self, data)
         except FAULTS as error:
-            self.fail(to_rpc_error(error))
+            self.fail_with(error)
 
     def cancel(self) -> None:
         """End the call. No callback is called afterwards."""

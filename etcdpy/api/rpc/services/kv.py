@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
-from etcdpy.api.rpc.grpc.permissions import check_admin, check_read, check_txn_read
-from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.grpc.permissions import check_admin, check_read, check_txn_read, may_write
+from etcdpy.api.rpc.grpc.request_decoding import decode_request, encode_canonical
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.api.rpc.services.paged_reads import send_txn_response
@@ -30,7 +30,7 @@ from etcdpy.proto.wire.fast_requests import (
     fast_decode_txn,
     single_key,
 )
-from etcdpy.proto.wire.kv_requests import MessageTxn, convert_put
+from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete, convert_put, ranges_read
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.request_checks import (
     check_delete,
@@ -50,8 +50,9 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.proto.wire.kv_requests import Operation
     from etcdpy.server.apply.quota import SizedRequest
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.proposals import Done, Result
 
 
 class KV(Service):
@@ -80,9 +81,10 @@ class KV(Service):
             self.propose_canonical(call, "put", data)
             return
         request = decode_request(PutRequest, data)
-        self._check_space(convert_put(request))
+        put = convert_put(request)
+        self._check_space(put)
         check_put(request)
-        self.propose(call, "put", request)
+        self._propose_reading(call, "put", put, encode_canonical(request))
 
     def delete_range(self, call: Call, data: bytes) -> None:
         """Delete a key or a range of keys."""
@@ -93,7 +95,7 @@ class KV(Service):
         check_delete(request)
         if request.range_end:
             self.check_room_to_delete(call, request)
-        self.propose(call, "delete_range", request)
+        self._propose_reading(call, "delete_range", convert_delete(request), encode_canonical(request))
 
     def compact(self, call: Call, data: bytes) -> None:
         """Discard all history before the requested revision."""
@@ -134,6 +136,8 @@ class KV(Service):
     def _start_stream(self, call: Call, request: RangeRequest, is_admitted: bool = False) -> None:
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, request.key, request.range_end)
+        if self._member.is_damaged:
+            self._member.guard.check_keys([(request.key, request.range_end)], request.revision)
         if is_admitted or call.client.admits(Need.READ, READ_BYTES):
             RangeStream(self._member, self.header, call, request)
         else:
@@ -145,7 +149,10 @@ class KV(Service):
         decoded = fast_decode_txn(data)
         if decoded is not None and member.config.max_txn_ops >= COMPARES_MAX:
             self._check_space(decoded)
-            self.propose_canonical(call, "txn", data)
+            if member.is_damaged or decoded.compares_values:
+                self._propose_reading(call, "txn", decoded, data)
+            else:
+                self.propose_canonical(call, "txn", data)
             return
         request = decode_request(TxnRequest, data)
         txn = MessageTxn(request)
@@ -156,7 +163,24 @@ class KV(Service):
             self._run_read(call, read, is_serializable=is_txn_serializable(request))
         else:
             self.check_room_to_delete(call, request)
-            self.propose(call, "txn", request, partial(self._send_txn_result, call))
+            done = partial(self._send_txn_result, call)
+            self._propose_reading(call, "txn", txn, encode_canonical(request), done)
+
+    def _propose_reading(
+        self, call: Call, kind: str, request: Operation, data: bytes, done: Done | None = None
+    ) -> None:
+        """Propose a write that may read values. The last copy first checks that it can read them."""
+        member = self._member
+        if member.guard.checks_writes:
+            values, others = ranges_read(request)
+            # A request without permission reads nothing when it is applied, and must learn nothing here.
+            if (values or member.is_damaged) and may_write(member, call, request):
+                if member.is_damaged:
+                    member.guard.check_keys(values + others)
+                propose = partial(self.propose_canonical, call, kind, data, done)
+                member.guard.check_values(values, partial(run_read, call, propose))
+                return
+        self.propose_canonical(call, kind, data, done)
 
     def _check_space(self, request: SizedRequest) -> None:
         if not self._member.has_space(request):
@@ -177,6 +201,9 @@ class KV(Service):
         try:
             if member.state.auth.is_enabled:
                 check_txn_read(member, call, request)
+            if member.is_damaged:
+                values, others = ranges_read(request)
+                member.guard.check_keys(values + others)
             if not any(compare.range_end for compare in request.compares()):
                 response = read_txn(store, request)
             elif is_admitted:

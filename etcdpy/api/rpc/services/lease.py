@@ -26,7 +26,7 @@ from etcdpy.proto.wire.responses import encode_renewal
 from etcdpy.server.errors import NoSpace, Stopped
 from etcdpy.server.lease_lists import Listings, list_leases
 from etcdpy.server.proposals import Done, Result
-from etcdpy.state.auth import AuthError, AuthOldRevision
+from etcdpy.state.auth import AuthOldRevision
 from etcdpy.state.lease import LeaseNotFound
 
 if TYPE_CHECKING:
@@ -148,7 +148,7 @@ class Lease(Service):
             if error is None:
                 call.reply(self.header(revision) + b"".join(pieces))
             else:
-                call.fail(to_rpc_error(error))
+                call.fail_with(error)
             end()
 
         self._listings.run(list_leases(lessor.leases(), member.work.rows_max, add), listed)
@@ -280,8 +280,8 @@ class _KeepAliveStream:
         if state.auth.is_enabled:
             try:
                 check_lease(member, call, lease_id)
-            except AuthError as error:
-                self._replies.append(_Reply(error=error))
+            except FAULTS as error:
+                self._replies.append(_Reply(error=member.guard.explain(error)))
                 self._advance()
                 return
         # etcd reads the revision before it renews the lease.

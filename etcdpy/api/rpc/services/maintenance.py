@@ -14,6 +14,7 @@ from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.rpc_pb2 import (
     AlarmRequest,
+    AlarmResponse,
     AlarmType,
     DowngradeRequest,
     HashKVRequest,
@@ -24,6 +25,7 @@ from etcdpy.proto.rpc_pb2 import (
     SnapshotResponse,
 )
 from etcdpy.server.errors import Stopped, UnknownMethod
+from etcdpy.server.snapshots.stream import SnapshotAborted
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
@@ -51,13 +53,13 @@ class Maintenance(Service):
     def methods(self) -> list[Method]:
         service = "/etcdserverpb.Maintenance/"
         return [
-            Method(service + "Alarm", Kind.UNARY, self.alarm),
-            Method(service + "Status", Kind.UNARY, self.status, OnLearner.ALWAYS),
+            Method(service + "Alarm", Kind.UNARY, self.alarm, while_damaged=True),
+            Method(service + "Status", Kind.UNARY, self.status, OnLearner.ALWAYS, while_damaged=True),
             Method(service + "Defragment", Kind.UNARY, self.defragment),
             Method(service + "Hash", Kind.UNARY, self.hash),
             Method(service + "HashKV", Kind.UNARY, self.hash_kv),
             Method(service + "Snapshot", Kind.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
-            Method(service + "MoveLeader", Kind.UNARY, self.move_leader),
+            Method(service + "MoveLeader", Kind.UNARY, self.move_leader, while_damaged=True),
             Method(service + "Downgrade", Kind.UNARY, self.downgrade),
         ]
 
@@ -72,7 +74,14 @@ class Maintenance(Service):
             raise UnknownMethod
         if request.action == AlarmRequest.ACTIVATE and request.alarm not in AlarmType.values():
             raise RpcError(Code.INVALID_ARGUMENT, UNKNOWN_ALARM)  # would crash the Go members of the cluster
-        self.propose(call, "alarm", request)
+        member = self._member
+        if not member.guard.is_halted:
+            self.propose(call, "alarm", request)
+        elif request.action == AlarmRequest.GET:  # no entry is applied, so list the alarms that are known
+            alarms = member.state.alarms.list(request.alarm)
+            self.respond(call, AlarmResponse(alarms=alarms), member.state.store.revision)
+        else:
+            member.guard.check_serving()
 
     def status(self, call: Call, data: bytes) -> None:
         """Respond with the status of this member."""
@@ -156,7 +165,9 @@ class Maintenance(Service):
 
 
 def _snapshot_error(error: Exception) -> RpcError:
-    if isinstance(error, OSError):  # the error is a `SnapshotAborted`
+    if isinstance(error, SnapshotAborted) and error.damage is not None:
+        return to_rpc_error(error.damage)
+    if isinstance(error, OSError):
         return RpcError(Code.RESOURCE_EXHAUSTED, f"etcdserver: {error}")
     return to_rpc_error(error)
 

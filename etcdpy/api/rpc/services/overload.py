@@ -17,7 +17,8 @@ class Overload(Service):
     """Lists throttled clients by user and address. These details are too sensitive for the public metrics."""
 
     def methods(self) -> list[Method]:
-        return [Method("/etcdpy.Overload/SlowedClients", Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS)]
+        path = "/etcdpy.Overload/SlowedClients"
+        return [Method(path, Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS, while_damaged=True)]
 
     def slowed_clients(self, call: Call, data: bytes) -> None:
         """Respond with the throttled clients that the port found in its last periodic check."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large, to_rpc_error
+from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.proto.wire.responses import (
@@ -159,7 +159,7 @@ class PagedRead:
             self._reserve_readers()
         except FAULTS as error:
             self._close()
-            self._call.fail(to_rpc_error(error))
+            self._call.fail_with(error)
 
     def _finish(self) -> None:
         self._close()

@@ -78,7 +78,7 @@ class RangeCall:
             else:
                 self._read_range(self._request)
         except FAULTS as fault:
-            call.fail(to_rpc_error(fault))
+            call.fail_with(fault)
             if isinstance(fault, MvccError):
                 self._record_read(False)
             else:
@@ -88,6 +88,8 @@ class RangeCall:
         call, state = self._call, self._member.state
         if state.auth.is_enabled:
             check_read(self._member, call, self._key)
+        if self._member.is_damaged:
+            self._member.guard.check_keys([(self._key, b"")])
         store = state.store
         header = self._service.header(store.revision)
         kv = store.get(self._key)
@@ -107,6 +109,8 @@ class RangeCall:
         member = self._member
         if member.state.auth.is_enabled:
             check_read(member, self._call, request.key, request.range_end)
+        if member.is_damaged:
+            member.guard.check_keys([(request.key, request.range_end)], request.revision)
         store = member.state.store
         cache_key = _range_cache_key(request)
         cached = None if cache_key is None else store.range_cache.get(cache_key)
@@ -227,4 +231,4 @@ def run_read(call: Call, read: Callable[[], None], error: Exception | None = Non
     try:
         read()
     except FAULTS as fault:
-        call.fail(to_rpc_error(fault))
+        call.fail_with(fault)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
@@ -274,6 +274,15 @@ class WatchStream:
         """End a watch whose next revision was compacted. Its id stays in use until the client cancels it."""
         response = WatchResponse(watch_id=watcher.watch_id, canceled=True, compact_revision=compact_revision)
         self._send_revision(response, 0)
+
+    def unreadable(self, watcher: Watcher, error: Exception) -> None:
+        """End a watch that needs a damaged record, or the whole stream if another member can serve it."""
+        status = to_rpc_error(error)
+        if status.code is Code.UNAVAILABLE:
+            self._call.abort(status)
+        else:
+            response = WatchResponse(watch_id=watcher.watch_id, canceled=True, cancel_reason=str(status))
+            self._send_revision(response, 0)
 
     def progress(self, watcher: Watcher, revision: int) -> None:
         """Send a progress notification."""

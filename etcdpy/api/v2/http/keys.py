@@ -73,6 +73,7 @@ class V2Api:
             return method_not_allowed(",".join(METHODS))
         store = store_of(self._member.state)
         try:
+            self._member.guard.check_serving()
             parsed = key_requests.parse(
                 request.method,
                 request.raw_path,
@@ -87,7 +88,8 @@ class V2Api:
         except V2Error as error:
             return self._error_response(error)
         except _OTHER_ERRORS as error:
-            return self._error_response(V2Error(V2Code.RAFT_INTERNAL, to_rpc_error(error).message))
+            reason = to_rpc_error(self._member.guard.explain(error)).message
+            return self._error_response(V2Error(V2Code.RAFT_INTERNAL, reason))
 
     async def _execute(self, parsed: KeysRequest) -> V2Event:
         request = parsed.request

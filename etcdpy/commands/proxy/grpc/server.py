@@ -29,6 +29,7 @@ from etcdpy.commands.proxy.grpc.probes import (
 )
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.foundation.metrics.process import process_families
+from etcdpy.server.damage_guard import Guard
 from etcdpy.server.scheduler import Scheduler
 
 if TYPE_CHECKING:
@@ -65,6 +66,8 @@ class RoutedProxy:
 
     is_learner = False
     is_capable = True
+    is_damaged = False
+    guard = Guard()
     applied_index = 0
     state = ProxyState()
 

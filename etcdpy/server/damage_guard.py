@@ -1,0 +1,161 @@
+"""Decides what the clients of a member with a damaged database get (see `server.repair`).
+
+    the member is    requests that need its data
+    ---------------  --------------------------------------------------------------------------
+    aside            fail with `Damaged`, so that clients use another member
+    the last copy    are served, but fail with `DataLoss` if they need a damaged record or key
+      and halted     all fail with `DataLoss`
+
+An entry whose outcome depends on a damaged record halts the member. Nothing can repair the last copy, so it
+reads such records before it proposes a write.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.proto.wire.key_values import key_of
+from etcdpy.server.errors import Damaged, DataLoss, UnreadableResponse
+from etcdpy.state.mvcc.index_scan import range_bound
+from etcdpy.state.mvcc.key_index import entry_at
+from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
+from etcdpy.storage.backend import READ_ERRORS, Bucket, DamagedRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from etcdpy.proto.wire.kv_requests import KeyRange
+    from etcdpy.server.member import Member
+    from etcdpy.state.mvcc import Store
+    from etcdpy.storage.backend import Backend
+
+    Checked = Callable[[Exception | None], None]
+
+
+class Guard:
+    """The checks of `DamageGuard` where there is no database, as in a proxy. They all pass."""
+
+    @property
+    def refusal(self) -> Exception | None:
+        """The error for every request that needs the data, or None if such requests are served."""
+        return None
+
+    @property
+    def is_halted(self) -> bool:
+        """Whether the member applies no entries, so that nothing may wait for one."""
+        return False
+
+    @property
+    def checks_writes(self) -> bool:
+        """Whether `check_values` must pass before a write is proposed."""
+        return False
+
+    def explain(self, error: Exception, *, names_key: bool = True) -> Exception:
+        """If an error shows damage, report it and return the error for the caller. Else return `error`."""
+        return error
+
+    def check_serving(self) -> None:
+        """Raise the `refusal`, if there is one."""
+        if self.refusal is not None:
+            raise self.refusal
+
+    def check_keys(self, ranges: Iterable[KeyRange], revision: int = 0) -> None:
+        """Raise the `refusal`, or DataLoss if a range has a key whose index entry is known to be damaged."""
+
+    def check_values(self, ranges: list[KeyRange], done: Checked) -> None:
+        """Read the current values of the ranges in steps. Call `done` with the error or None."""
+        done(None)
+
+
+class DamageGuard(Guard):
+    """The checks for one member."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        # The index entries of the keys in findings. A key is readable again once a write has replaced it.
+        self._entries: dict[bytes, bytes | None] = {}
+
+    @property
+    def refusal(self) -> Exception | None:
+        damage = self._member.state.damage
+        if damage.is_aside:
+            return Damaged()
+        return DataLoss("the database is damaged, and the member has halted") if damage.is_halted else None
+
+    @property
+    def is_halted(self) -> bool:
+        return self._member.state.damage.is_halted
+
+    @property
+    def checks_writes(self) -> bool:
+        state = self._member.state
+        return state.damage.is_found or len(state.membership) == 1
+
+    def explain(self, error: Exception, *, names_key: bool = True) -> Exception:
+        member, cause = self._member, error.cause if isinstance(error, UnreadableResponse) else error
+        if not member.report_damage(cause):
+            return error
+        if member.state.damage.is_aside:
+            return Damaged()
+        reason = str(cause) if isinstance(cause, DamagedRecord) else "the database is damaged"
+        if names_key and isinstance(cause, DamagedRecord):
+            try:
+                key = _key_of_record(member.state.backend, cause.record)
+            except READ_ERRORS as other:
+                member.report_damage(other)
+            else:
+                reason += f" (key {quoted(key)})" if key else ""
+        return DataLoss(reason if cause is error else f"the request was applied, but {reason}")
+
+    def check_keys(self, ranges: Iterable[KeyRange], revision: int = 0) -> None:
+        self.check_serving()
+        keys = self._damaged_keys(revision)
+        for start, range_end in ranges if keys else ():
+            end = range_bound(start, range_end)
+            for key in keys:
+                if start <= key and (end is None or key < end):
+                    raise DataLoss(f"the index entry of the key {quoted(key)} is damaged")
+
+    def _damaged_keys(self, revision: int) -> list[bytes]:
+        """Return the keys that cannot be read at `revision`. Reads notice damaged records themselves."""
+        state = self._member.state
+        keys = [one.key for one in state.damage.findings if one.key and not one.is_record]
+        current = {key: state.backend.get(Bucket.INDEX, key) for key in keys}
+        self._entries = {key: self._entries.get(key, entry) for key, entry in current.items()}
+        return [
+            key
+            for key, entry in current.items()
+            if entry == self._entries[key] or 0 < revision < main_of(entry or b"")
+        ]
+
+    def check_values(self, ranges: list[KeyRange], done: Checked) -> None:
+        store = self._member.state.store
+        self._check_some(store, (rows for one in ranges for rows in store.check_values(*one)), done)
+
+    def _check_some(self, store: Store, steps: Iterator[int], done: Checked) -> None:
+        member, rows = self._member, 0
+        try:
+            for visited in steps if member.state.store is store and not member.is_stopped else ():
+                rows += visited
+                if rows >= store.rows_max:
+                    member.scheduler.add(partial(self._check_some, store, steps, done))
+                    return
+        except READ_ERRORS as error:
+            done(self.explain(error))
+        else:
+            done(None)
+
+
+def quoted(key: bytes) -> str:
+    """Return the start of a key for a message."""
+    return repr(key[:200])[1:]
+
+
+def _key_of_record(backend: Backend, record: bytes) -> bytes:
+    """Return the key that a damaged record contains if the index confirms it, otherwise b""."""
+    data = backend.unchecked_record(record) or b""
+    key = key_of(data) if min(data[1:5], default=128) < 128 else b""  # else its length is damaged
+    newest = backend.get(Bucket.INDEX, key) if key else None
+    entry = None if newest is None else entry_at(backend, newest, main_of(record))
+    return key if entry is not None and entry[:REVISION_BYTES] == record[:REVISION_BYTES] else b""

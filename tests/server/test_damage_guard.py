@@ -1,0 +1,243 @@
+"""What clients get from a member whose database is damaged, with and without healthy peers."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from grpc import StatusCode, aio
+
+from etcdpy.api.callbacks import result_of
+from etcdpy.api.rpc.grpc.errors import Code
+from etcdpy.proto import health_pb2, usage_pb2
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.errors import UnreadableResponse
+from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage.backend import Bucket
+from tests.api.rpc.harness import CallFailed, Client, run_async
+from tests.support.inprocess import cluster, leader_of
+from tests.support.waiting import wait_until
+
+KV, MAINTENANCE = "/etcdserverpb.KV/", "/etcdserverpb.Maintenance/"
+ALL = {"key": b"a", "range_end": b"z"}
+LOST = (Code.DATA_LOSS, "etcdserver: the record at revision 3 is damaged (key 'b')")
+SERVING = health_pb2.HealthCheckResponse.SERVING
+
+
+class Scene(Client):
+    """A client of one member that has the keys a, b and c, at the revisions 2 to 4."""
+
+    def __init__(self, channel, server):
+        super().__init__(channel)
+        self.server, self.member = server, server.member
+
+    async def damage(self, key):
+        """Make the record of a key differ from its checksum."""
+        backend = self.member.state.backend
+        await result_of(backend.flush)
+        backend.put(Bucket.SUMS, backend.get(Bucket.INDEX, key)[:REVISION_BYTES], b"bad!")
+        await result_of(backend.flush)
+
+    async def put(self, key):
+        await self.send(KV + "Put", pb.PutRequest(key=key, value=b"v"), pb.PutResponse)
+
+    async def keys(self, **fields):
+        response = await self.send(KV + "Range", pb.RangeRequest(**fields), pb.RangeResponse)
+        return b"".join(kv.key for kv in response.kvs)
+
+    async def watch(self, **fields):
+        stream = self.open("/etcdserverpb.Watch/Watch")
+        await stream.write(pb.WatchRequest(create_request=fields).SerializeToString())
+        assert (await received(stream)).created
+        return stream
+
+    async def http_status(self, path):
+        reader, writer = await asyncio.open_connection(*address(self.server).split(":"))
+        writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        line = await reader.readline()
+        writer.close()
+        await writer.wait_closed()
+        return int(line.split()[1])
+
+    async def readiness(self):
+        """Return the results of the three readiness checks, after checking that the member is alive."""
+        assert [await self.http_status(path) for path in ("/livez", "/health?serializable=true")] == [
+            200,
+            200,
+        ]
+        health = health_pb2.HealthCheckResponse.FromString(await self.call("/grpc.health.v1.Health/Check"))
+        statuses = [await self.http_status(path) for path in ("/readyz", "/health")]
+        return {health.status == SERVING, *(status == 200 for status in statuses)}
+
+
+def address(server):
+    return server.client_urls[0].removeprefix("http://")
+
+
+async def received(stream):
+    return pb.WatchResponse.FromString(await stream.read())
+
+
+@asynccontextmanager
+async def damaged(directory, size=1):
+    """Yield a scene in which the record of b is damaged, and nothing has noticed. No repair is made."""
+    async with cluster(directory, size, auto_maintenance=False) as servers:
+        server = next((one for one in servers if one is not leader_of(servers)), servers[0])
+        async with aio.insecure_channel(address(server)) as channel:
+            scene = Scene(channel, server)
+            for key in (b"a", b"b", b"c"):
+                await scene.put(key)
+            await scene.damage(b"b")
+            yield scene
+
+
+@run_async
+async def test_the_last_copy_fails_only_the_reads_that_need_the_damaged_record(tmp_path):
+    async with damaged(tmp_path) as scene:
+        scene.member.state.store.rows_max = 1  # the reads take several steps
+        compare = pb.Compare(target="VALUE", value=b"v", **ALL)
+        for method, request in [
+            ("Range", pb.RangeRequest(key=b"b")),
+            ("Range", pb.RangeRequest(**ALL)),
+            ("Range", pb.RangeRequest(sort_target="VALUE", keys_only=True, **ALL)),
+            ("Txn", pb.TxnRequest(success=[{"request_range": ALL}, {"request_range": {"key": b"b"}}])),
+            ("Txn", pb.TxnRequest(compare=[compare])),
+        ]:
+            assert await scene.expect_error(KV + method, request) == LOST
+        for path, request in [
+            (KV + "RangeStream", pb.RangeRequest(**ALL)),
+            (MAINTENANCE + "Snapshot", pb.SnapshotRequest()),
+            ("/etcdpy.Usage/Scan", usage_pb2.UsageRequest(separator=b"/")),
+        ] * 2:
+            with pytest.raises(CallFailed) as failure:
+                await scene.stream(path, request)
+            assert failure.value.args == LOST
+        for method in ("Hash", "HashKV"):
+            assert (await scene.expect_error(MAINTENANCE + method))[0] == Code.DATA_LOSS
+        assert (await scene.keys(key=b"c"), await scene.keys(keys_only=True, **ALL)) == (b"c", b"abc")
+        assert await scene.readiness() == {True}
+
+        compactor = scene.member.state.store.compactor
+        assert not compactor.pauses
+        assert not compactor._holds
+        await scene.put(b"b")
+        assert await scene.keys(**ALL) == b"abc"
+
+
+@run_async
+async def test_a_single_member_proposes_no_write_that_needs_a_damaged_value(tmp_path):
+    async with damaged(tmp_path) as scene:
+        scene.member.state.store.rows_max = 1
+        put = [{"request_put": {"key": b"d"}}]
+        for method, request in [
+            ("Txn", pb.TxnRequest(compare=[{"key": b"b", "target": "VALUE", "value": b"v"}], success=put)),
+            ("Txn", pb.TxnRequest(compare=[{"target": "VALUE", "value": b"v", **ALL}], success=put)),
+            (
+                "Txn",
+                pb.TxnRequest(
+                    success=[
+                        {"request_txn": {"success": [{"request_delete_range": {"prev_kv": True, **ALL}}]}}
+                    ]
+                ),
+            ),
+            ("Put", pb.PutRequest(key=b"b", ignore_value=True)),
+            ("Put", pb.PutRequest(key=b"b", ignore_lease=True)),
+            ("Put", pb.PutRequest(key=b"b", prev_kv=True)),
+            ("DeleteRange", pb.DeleteRangeRequest(prev_kv=True, **ALL)),
+        ]:
+            assert await scene.expect_error(KV + method, request) == LOST
+        assert scene.member.state.store.revision == 4
+        await scene.send(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"b"), pb.DeleteRangeResponse)
+        await scene.send(
+            KV + "DeleteRange", pb.DeleteRangeRequest(prev_kv=True, **ALL), pb.DeleteRangeResponse
+        )
+        assert await scene.keys(**ALL) == b""
+
+
+@run_async
+async def test_a_read_for_the_response_fails_after_the_entry_is_complete(tmp_path):
+    async with damaged(tmp_path) as scene:
+        operations = [{"request_range": ALL}, {"request_put": {"key": b"d"}}]
+        for request in (
+            pb.TxnRequest(success=operations),
+            pb.TxnRequest(
+                compare=[{"key": b"x", "target": "MOD", "mod_revision": 1}],
+                success=operations[1:],
+                failure=[{"request_range": {"key": b"b"}}],
+            ),
+        ):
+            code, text = await scene.expect_error(KV + "Txn", request)
+            assert (code, text.partition(",")[0]) == (Code.DATA_LOSS, "etcdserver: the request was applied")
+        unchecked = pb.PutRequest(key=b"b", prev_kv=True).SerializeToString()
+        result = await result_of(lambda done: scene.member.propose("put", unchecked, done))
+        assert isinstance(result.error, UnreadableResponse)
+        assert await scene.keys(**ALL) == b"abcd"
+
+
+@run_async
+async def test_only_watchers_that_need_the_damaged_record_are_cancelled(tmp_path):
+    async with damaged(tmp_path) as scene:
+        from_before = await scene.watch(key=b"a", start_revision=2)
+        reason = (await received(from_before)).cancel_reason
+        assert reason == "rpc error: code = DataLoss desc = etcdserver: the record at revision 3 is damaged"
+        with_previous, plain = await scene.watch(prev_kv=True, **ALL), await scene.watch(**ALL)
+        await scene.put(b"b")
+        assert (await received(with_previous)).cancel_reason == reason
+        assert len((await received(plain)).events) == 1
+        assert len((await received(await scene.watch(start_revision=4, **ALL))).events) == 2
+
+
+@run_async
+async def test_a_key_with_a_damaged_index_entry_is_refused_until_it_is_overwritten(tmp_path):
+    async with damaged(tmp_path) as scene:
+        backend = scene.member.state.backend
+        backend.put(Bucket.INDEX, b"d", backend.get(Bucket.INDEX, b"a"))
+        assert (await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"d")))[0] == Code.DATA_LOSS
+
+        scene.member.note_damage(Finding("the index differs from the records", b"c"))
+        lost = (Code.DATA_LOSS, "etcdserver: the index entry of the key 'c' is damaged")
+        txn = pb.TxnRequest(
+            compare=[{"key": b"c", "target": "MOD", "mod_revision": 4}],
+            success=[{"request_put": {"key": b"a"}}],
+        )
+        assert await scene.expect_error(KV + "Txn", txn) == lost
+        assert await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"c")) == lost
+        assert await scene.expect_error(KV + "Range", pb.RangeRequest(count_only=True, **ALL)) == lost
+        await scene.put(b"c")
+        assert await scene.keys(key=b"c") == b"c"
+        assert await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"c", revision=4)) == lost
+
+        scene.member.halt()
+        assert (await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"a")))[0] == Code.DATA_LOSS
+        assert await scene.readiness() == {False}
+
+
+@run_async
+async def test_a_member_with_healthy_peers_sends_its_clients_away(tmp_path):
+    async with damaged(tmp_path, 3) as scene:
+        streams = [await scene.watch(key=b"a"), scene.open("/etcdserverpb.Lease/LeaseKeepAlive")]
+        await streams[1].write(b"")
+        await streams[1].read()
+        assert await scene.readiness() == {True}
+        refusal = await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"b"))
+        assert refusal[0] == Code.UNAVAILABLE
+        assert [await stream.code() for stream in streams] == [StatusCode.UNAVAILABLE] * 2
+        for _ in ("aside", "halted"):
+            for path in (KV + "Range", KV + "Put", "/etcdserverpb.Lease/LeaseGrant", MAINTENANCE + "HashKV"):
+                assert await scene.expect_error(path) == refusal
+            assert await scene.readiness() == {False}
+            assert await scene.http_status("/metrics") == 200
+            status = pb.StatusResponse.FromString(await scene.call(MAINTENANCE + "Status"))
+            assert status.errors == ["etcdserver: damaged database: the record at revision 3 is damaged"]
+            assert not pb.AlarmResponse.FromString(await scene.call(MAINTENANCE + "Alarm")).alarms
+            members = await scene.call("/etcdserverpb.Cluster/MemberList")
+            assert len(pb.MemberListResponse.FromString(members).members) == 3
+            scene.member.halt()
+
+        # A peer's corruption check gets no hash, even of revisions that are intact.
+        errors = []
+        scene.server.api.hash_kv(2, lambda _, error: errors.append(error))
+        await wait_until(lambda: errors)
+        assert errors[0] is not None
