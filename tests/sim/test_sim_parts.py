@@ -11,8 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.storage.backend import Backend, Bucket
-from etcdpy.testing.simulation.backend import Database, MemoryBackend
+from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.clock import SimClock
+from etcdpy.testing.simulation.database import Database
 from etcdpy.testing.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
@@ -38,6 +39,8 @@ NOT_SIMULATED = frozenset(
         # No simulated flush finds the volume full.
         "retry_flush",
         "stop_waiting",
+        # No earlier release writes to a simulated database.
+        "complete_sums",
     }
 )
 

@@ -22,11 +22,11 @@ from etcdpy.operations.backup.errors import BackupError, StoreError
 from etcdpy.operations.backup.memory_store import MemoryStore
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.replay import replayed
-from etcdpy.server.snapshots import CONSISTENT_INDEX, TERM, database, describe
+from etcdpy.server.snapshots import database, describe
 from etcdpy.state.mvcc.compaction import SCHEDULED
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import Bucket, DamagedRecord
 from etcdpy.storage.backend.volume import Volume
 from etcdpy.storage.wal import EntryUnavailable
 from etcdpy.testing.simulation.checkers import Violation
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Entry
     from etcdpy.server.state import State
     from etcdpy.storage.backend import Reader
-    from etcdpy.testing.simulation.backend import Database
+    from etcdpy.testing.simulation.database import View
     from etcdpy.testing.simulation.machine import Process, World
 
 T = TypeVar("T")
@@ -58,13 +58,12 @@ _COMPARED = (Bucket.KEY, Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES, Buck
 class _Snapshot(io.BytesIO):
     """`BaseReader` for a simulated database."""
 
-    def __init__(self, view: Database) -> None:
+    def __init__(self, view: View) -> None:
         super().__init__()
-        for name in (CONSISTENT_INDEX, TERM):
-            view.buckets[Bucket.META][name] = view.get(Bucket.META, name) or b""
         self.head, version = describe(view, V2Extension)
         compact_revision = main_of(view.get(Bucket.META, SCHEDULED) or bytes(8))
-        self.revision = max(1, compact_revision, main_of(max(view.buckets[Bucket.KEY], default=bytes(8))))
+        last = view.last(Bucket.KEY)
+        self.revision = max(1, compact_revision, 0 if last is None else main_of(last[0]))
         self.size_bytes = bolt.write_file(
             self, database(cast("Reader", view), self.head.conf_state, version)
         ).size_bytes
@@ -215,7 +214,16 @@ class _Worker:
 
 def _open_snapshot(process: Process, done: Callable[[BaseReader | None, Exception | None], None]) -> None:
     backend = process.backend
-    backend.flush(lambda error: done(None if error else _Snapshot(backend.view()), error))
+
+    def flushed(error: Exception | None) -> None:
+        try:
+            snapshot = None if error else _Snapshot(backend.view())
+        except DamagedRecord as damage:
+            process.member.report_damage(damage)
+            snapshot, error = None, damage
+        done(snapshot, error)
+
+    backend.flush(flushed)
 
 
 def _contents(state: State) -> list[object]:

@@ -30,9 +30,10 @@ from etcdpy.state.auth.tokens import PREFIX_LETTERS, SimpleTokens
 from etcdpy.state.cluster.bootstrap import initial_conf_changes
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
-from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation.backend import Database, MemoryBackend
+from etcdpy.storage.backend import BackendCorrupt, Bucket
+from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.checkers import ProgressChecker, Violation
+from etcdpy.testing.simulation.database import Database
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
 from etcdpy.testing.simulation.loop import Cpu, SimLoop
 from etcdpy.testing.simulation.peers import CheckedSender, SimLocalMember
@@ -219,6 +220,8 @@ class Machine:
         self.disk = SimDisk()
         self.disk.make_directory(layout(config).snap_dir)
         self.database = Database()
+        self.damaged_database: Database | None = None
+        """The database that the latest repair has replaced."""
         self.received: dict[int, Database] = {}
         """Databases received with snapshots, by index. Each is stored before its message is handled."""
         self.process: Process | None = None
@@ -285,6 +288,8 @@ class SimDatabases:
 
     def open(self, metrics: BackendMetrics | None = None) -> Backend:
         """Open the machine's database."""
+        if self._machine.database.is_unreadable:
+            raise BackendCorrupt("the database is unreadable")
         process = self._process
         process.backend = backend = MemoryBackend(
             self._machine.database, process.flush_later, process.world.store_checker.record
@@ -299,9 +304,10 @@ class SimDatabases:
         return cast("Backend", process.backend)
 
     def keep_damaged(self) -> None:
-        """Do nothing, because nobody examines a simulated database."""
+        self._machine.damaged_database = self._machine.database
 
-    drop_damaged = keep_damaged
+    def drop_damaged(self) -> None:
+        self._machine.damaged_database = None
 
     def install(self, index: int) -> None:
         """Install a received database. Clear its identity, so that the member can write its own identity."""

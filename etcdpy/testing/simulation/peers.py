@@ -16,7 +16,9 @@ from etcdpy.proto.rpc_pb2 import LeaseKeepAliveRequest
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.snapshots import BadSnapshot, describe
-from etcdpy.testing.simulation.backend import Database
+from etcdpy.storage.backend import Bucket, DamagedRecord
+from etcdpy.storage.backend.checksums import record_sum
+from etcdpy.testing.simulation.database import Database
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
@@ -66,12 +68,21 @@ class CheckedSender:
 
 
 class _OutgoingDatabase(BytesIO):
-    """Implements `peer.local_member.Database`."""
+    """Implements `peer.local_member.Database`.
+
+    A real receiver computes the checksums and the index from the records. So the checksums are left out, and
+    the index is sent without its damage.
+    """
 
     records_page = 0
 
     def __init__(self, database: Database) -> None:
-        super().__init__(marshal.dumps(vars(database), MARSHAL_VERSION))
+        sent = database.copy()
+        sent.buckets[Bucket.SUMS].clear()
+        for (bucket, key), original in database.originals.items():
+            if bucket != Bucket.KEY:
+                sent.buckets[bucket][key] = original
+        super().__init__(marshal.dumps(vars(sent), MARSHAL_VERSION))
         self.size_bytes = len(self.getvalue())
 
     async def read(self, size: int, /) -> bytes:  # type: ignore[override]
@@ -121,23 +132,33 @@ class SimLocalMember(LocalMember):
         def take_view(error: BackendError | None) -> None:
             if flushed.done():
                 return
-            if error is None:
-                flushed.set_result(backend.view())
+            view = backend.view()
+            try:
+                view.check_records()
+            except DamagedRecord as damage:
+                if error is None:
+                    self.member.report_damage(damage)
+            if error is None and not self.member.state.damage.is_found:
+                head = describe(view, V2Extension)[0]
+                flushed.set_result((head, _OutgoingDatabase(self._process.machine.database)))
             else:
-                flushed.set_exception(OSError(str(error)))
+                flushed.set_exception(OSError(str(error or "the database is damaged")))
 
         backend.flush(take_view)
-        view = await flushed
-        return replace(message, snapshot=describe(view, V2Extension)[0]), _OutgoingDatabase(view)
+        head, database = await flushed
+        return replace(message, snapshot=head), database
 
     async def receive_snapshot(
         self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
         """Store the received database, then process the snapshot message."""
-        if message.snapshot is None or self.is_removed(message.from_):
+        if message.snapshot is None or not self.wants_snapshot(message):
             raise BadSnapshot("not for this member")
         received = Database()
         vars(received).update(marshal.loads(b"".join([piece async for piece in database])))
+        for key, data in received.buckets[Bucket.KEY].items():
+            self._world.store_checker.record(key, data)
+            received.buckets[Bucket.SUMS][key] = record_sum(data)
         self._world.events["snapshot"] += 1
         if self.member.state.applier.is_busy:
             self._world.events["snapshot during a large entry"] += 1
