@@ -15,8 +15,10 @@ from pathlib import Path
 import grpc
 import pytest
 
+from etcdpy.client import EtcdError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.backend import Backend
+from etcdpy.testing.cluster import Cluster
 from tests.support.client import Client, Refusal
 from tests.support.programs import Kind, candidate_kind
 from tests.support.server import Server
@@ -202,6 +204,17 @@ def test_a_restore_to_a_volume_without_a_free_page_says_so_and_leaves_nothing(tm
     result = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)
     assert result.stdout.split() == ["1", "filler"]
     assert "no space for the database" in result.stderr
+
+
+def test_a_member_whose_log_is_removed_with_its_database_is_not_repaired(tmp_path: Path) -> None:
+    """It would acknowledge entries that it cannot keep."""
+    with Cluster(tmp_path, 3) as cluster, cluster.client() as client:
+        victim = cluster.followers()[0]
+        (tmp_path / victim.name).rename(tmp_path / "elsewhere")
+        with suppress(EtcdError):  # if the victim is asked
+            client.put("k", "v")
+        eventually(lambda: not victim.is_running)
+        assert "the log was removed too" in victim.log_tail()
 
 
 def test_a_removed_data_directory_stops_the_member(tmp_path: Path) -> None:

@@ -141,7 +141,7 @@ class BackgroundTasks:
         backend = self._member.state.backend
         if self._member.state.damage.is_halted:
             return
-        if isinstance(backend.failure, BackendCorrupt):
+        if isinstance(backend.failure, BackendCorrupt) and len(self._member.state.membership) > 1:
             self._member.report_damage(backend.failure)
             self._member.halt()
         elif backend.failure is not None:

@@ -7,10 +7,12 @@ special mark. It applies no entries meanwhile, so that the database cannot be ol
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.server.damage import Health
 from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
+from etcdpy.storage import wal
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -46,6 +48,7 @@ class Repair:
         self._member = member
         self._calls = calls
         self._databases = platform.databases
+        self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
         self.obstacle = ""
         self.is_pulling = self._is_polling = self._was_short_of_disk = False
@@ -67,6 +70,8 @@ class Repair:
         if not member.state.damage.is_found:
             self.obstacle = ""
             self._stop_pulling()
+        elif not self._has_log():  # what this member acknowledges would be lost at its next start
+            member.fail("cannot repair the database", wal.WalError("the log was removed too"))
         elif self.received is not None:
             self._maybe_install(self.received, now)
         elif now >= self._poll_at and not self._is_polling:
