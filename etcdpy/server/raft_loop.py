@@ -274,8 +274,10 @@ class RaftLoop:
 
         As after a restart, the database may be ahead of the applied index.
         """
-        member = self._member
+        member, alarm = self._member, self._background.space.alarm
+        cause = alarm.cause_at(head.index)
         member.state = self._install_snapshot(head)
+        alarm.restore(cause)
         self.committed.cover(head.index)
         member.node.adopt_configuration(member.state.membership.conf_state())
         member.propose_empty()  # a leader manages lease expiry again once it has applied this entry

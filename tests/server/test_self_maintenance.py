@@ -10,6 +10,7 @@ from etcdpy.server.errors import NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space_report import SpaceReport
+from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.tally import record_bytes
 from tests.server.space_cluster import SpaceCluster, count, logged
@@ -44,6 +45,20 @@ def test_writes_work_within_seconds_after_a_compaction() -> None:
     for action, expected in ((Action.DEFRAGMENT, 3), (Action.CLEAR_ALARM, raised)):
         assert sum(count(one, action) for one in cluster.processes) == expected
         assert [bool(line["reason"]) for line in logged(cluster, action.value)] == [True] * expected
+
+
+@pytest.mark.parametrize("is_set_again", [False, True])
+def test_the_cause_of_an_alarm_survives_a_repair_unless_an_operator_has_set_it(is_set_again) -> None:
+    cluster = full_cluster()
+    process = next(one for one in cluster.processes if cluster.cause(one) is Cause.QUOTA)
+    member = process.member
+    member.note_damage(Finding("a record", is_record=True))
+    member.halt()
+    if is_set_again:
+        alarm = pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=member.member_id)
+        cluster.propose(cluster.others(process)[0], "alarm", alarm)
+    cluster.run_until(lambda: not member.state.damage.is_found)
+    assert cluster.cause(process) is (Cause.OPERATOR if is_set_again else Cause.QUOTA)
 
 
 def test_without_auto_maintenance_nothing_happens() -> None:

@@ -5,6 +5,7 @@ member or an operator set the alarm. The member therefore encodes the cause in t
 proposals, in place of the high bits of the timestamp. Whenever it applies such an entry, including after a
 crash, it stores the cause in the same batch, in a bucket that is not replicated. After a snapshot from the
 leader, the cause is unknown, because an operator may have cleared the alarm and set it again in the meantime.
+A repair keeps the log, which shows whether that has happened.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ from google.protobuf.message import DecodeError
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.apply.requests import encode_request
-from etcdpy.storage.backend import Bucket
+from etcdpy.server.apply.requests import decode_entry, encode_request
+from etcdpy.storage.backend import READ_ERRORS, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,6 +31,9 @@ CAUSE_KEY = b"no_space_cause"
 # The cause is stored above this many low bits of the request ID. If such an ID is read as a timestamp (see
 # `RequestIds`), it falls on 1 January 1970.
 LOW_BITS = 32
+# The cause survives a repair that skips at most this many entries. They are searched in one step.
+SKIPPED_ENTRIES_MAX = 1024
+_UNREADABLE: tuple[type[Exception], ...] = (DecodeError, *READ_ERRORS)
 
 
 class Cause(IntEnum):
@@ -85,6 +89,28 @@ class OwnAlarm:
             backend.put(Bucket.IDENTITY, CAUSE_KEY, bytes((cause,)))
         elif request.action == AlarmRequest.DEACTIVATE:
             backend.delete(Bucket.IDENTITY, CAUSE_KEY)
+
+    def cause_at(self, index: int) -> Cause:
+        """Return the cause for the database that repairs this one and ends at `index`, or NONE if unknown."""
+        member, node = self._member, self._member.node
+        first = max(member.applied_index, member.state.backend.consistent_index) + 1
+        is_intact = all(finding.is_record for finding in member.state.damage.findings)
+        if not is_intact or first < node.first_index or index - first >= SKIPPED_ENTRIES_MAX:
+            return Cause.NONE
+        try:
+            cause = self.cause
+            for entry in node.entries(first, index) if cause and first <= index else ():
+                decoded = decode_entry(entry.data) if entry.data and not entry.type else None
+                if decoded is not None and decoded[0] == "alarm" and decoded[1].memberID == member.member_id:
+                    return Cause.NONE
+        except _UNREADABLE:
+            return Cause.NONE
+        return cause
+
+    def restore(self, cause: Cause) -> None:
+        """Store the result of `cause_at` in the new database."""
+        if cause:
+            self._member.state.backend.put(Bucket.IDENTITY, CAUSE_KEY, bytes((cause,)))
 
     def _raise(self, cause: Cause) -> None:
         if self.is_raising:

@@ -7,9 +7,11 @@ import pytest
 
 from etcdpy.operations.backup.archiver.environment import ArchiverLimits
 from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
+from etcdpy.operations.backup.archiver.notes import Notes
 from etcdpy.operations.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
+from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.segment import list_segments
 from etcdpy.testing.simulation import backups
@@ -256,6 +258,35 @@ def test_a_member_that_gets_a_snapshot_leaves_the_upload_to_the_others(has_timel
     cluster.settle()
     cluster.start(late).settle()
     assert late.process.node.first_index > 20
+    assert_complete(cluster)
+    assert len(cluster.timeline().bases) == 1
+
+
+def test_a_repaired_member_continues_the_archive():
+    cluster = ArchivedCluster()
+    cluster.simulator.world.rows_max = 6  # the new database is several steps ahead of the applied index
+    cluster.start().write(1.0)
+    cluster.settle()
+    cluster.set_down(True)
+    cluster.write(3.0)
+    damaged = next(one for one in cluster.machines if one is not cluster.leader())
+    member, backlog = damaged.process.member, cluster.archiver(damaged).backlog
+    noted, offset = list(backlog.notes.marks), member.applied_index - member.state.store.revision
+    member.note_damage(Finding("a page"))
+    cluster.write(0.1, pause_s=0.002)
+    marks = set()
+
+    def is_repaired():
+        marks.add(backlog.last_mark)
+        return not member.state.damage.is_found and member.applied_index == member.commit_index
+
+    cluster.run_until(is_repaired)
+    assert all(mark.index - mark.revision >= offset for mark in marks), "a mark has a later revision"
+    cluster.write(1.0)
+    assert noted
+    assert Notes(member).marks[: len(noted)] == noted
+    cluster.set_down(False, damaged)
+    cluster.run_until(lambda: not cluster.archiver(damaged).unarchived_age_s)
     assert_complete(cluster)
     assert len(cluster.timeline().bases) == 1
 

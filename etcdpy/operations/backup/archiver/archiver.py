@@ -170,7 +170,7 @@ class Archiver:
         """Stop archiving on this member after an unexpected exception. The other members continue."""
         if self._environment.raises_bugs:
             raise error
-        self._member.fail_if_damaged(error)
+        self._member.report_damage(error)
         self._environment.storage.hold_entries(0)
         self.close()
 

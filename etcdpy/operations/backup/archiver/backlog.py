@@ -98,7 +98,7 @@ class Backlog:
         self._hold_files()
 
     def _begin_at(self, index: int) -> None:
-        """Reset the backlog to begin after `index`, at startup or after a snapshot from the leader."""
+        """Reset the backlog to begin after `index`, at startup or after the database was replaced."""
         self._state = self._member.state
         self.last_index, self._revision = index, self._state.store.revision
         # The mark of the last entry that is not in memory.
@@ -110,6 +110,8 @@ class Backlog:
     def note_applied(self) -> None:
         """Record that a batch was applied. Under load, copying it from the raft log is deferred."""
         member, now_ns = self._member, self._unix_ns()
+        if member.state.damage.is_halted:  # see `add_applied`
+            return
         is_due = now_ns >= self._next_mark_ns
         if is_due and self._deferred and now_ns - self._deferred[-1][2] > PAUSE_NS:
             self._add_deferred()
@@ -120,7 +122,8 @@ class Backlog:
     def add_applied(self) -> None:
         """Add all entries that were applied since the last call."""
         self._add_deferred()
-        self._add(self._member.applied_index, self._member.state.store.revision, self._unix_ns())
+        if not self._member.state.damage.is_halted:  # else the revision may include a part of the next entry
+            self._add(self._member.applied_index, self._member.state.store.revision, self._unix_ns())
 
     def _add_deferred(self) -> None:
         steps, self._deferred = self._deferred, []
@@ -130,13 +133,16 @@ class Backlog:
     def _add(self, high: int, revision: int, time_ns: int, earlier: Sequence[_Step] = ()) -> None:
         """Add the entries up to `high` under one mark; split them at `earlier` if they exceed a segment."""
         member, low = self._member, self.last_index + 1
-        if high < low:
-            return
-        if member.state is not self._state or low < member.node.first_index:
+        has_gap = low < member.node.first_index
+        if member.state is not self._state or (has_gap and high >= low):
             if not member.node.has_unsaved_snapshot:
                 self._unloaded_since = self.oldest_change() or self._clock()
-                self.notes.marks = []
-                self._begin_at(member.applied_index)
+                if has_gap:  # a repair keeps the log, so the marks stay valid
+                    self.notes.marks = []
+                # A repaired database may be ahead of the applied index, and its revision is that of its end.
+                self._begin_at(max(member.applied_index, member.state.backend.consistent_index))
+            return
+        if high < low:
             return
         entries, now = member.node.entries(low, high), self._clock()
         size = sum(map(len, map(_DATA, entries))) + ENTRY_BYTES * len(entries)

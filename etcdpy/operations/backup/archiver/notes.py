@@ -83,7 +83,7 @@ class Notes:
         backend = state.backend
         if state.applier.is_busy or backend.lack_of_room is not None:
             return
-        if backend is not self._backend:  # a snapshot from the leader has no notes
+        if backend is not self._backend:  # a database from another member has no notes
             self._backend, self._saved_place, self._saved_marks = backend, None, []
             self._saved_settings, self._saved_base_index = Settings(), 0
         if self.base_index != self._saved_base_index:
