@@ -11,19 +11,28 @@ row does not hide the damage.
 """
 
 from collections.abc import Iterable
+from struct import Struct
 from typing import Final
 
 from google_crc32c import extend, value
 
+from etcdpy.proto.wire.integers import read_u32
 from etcdpy.storage.backend.long_keys import Row
 
 DIGEST_MASK: Final = (1 << 48) - 1
+# Compiled code calls a `Final` without looking it up.
+_crc: Final = value
+_pack: Final = Struct(">I").pack
 
 
 def record_sum(data: bytes) -> bytes:
     """Return the checksum of a record, as it is stored in SUMS."""
-    number: int = value(data)
-    return number.to_bytes(4, "big")
+    return _pack(_crc(data))
+
+
+def _matches(data: bytes, stored_sum: bytes) -> bool:
+    number: int = _crc(data)
+    return len(stored_sum) == 4 and read_u32(stored_sum, 0) == number
 
 
 def row_sum(key: bytes, data: bytes) -> int:
@@ -43,7 +52,7 @@ def is_intact(data: bytes | None, stored_sum: bytes | None, is_complete: bool) -
     """Whether a record matches its stored checksum. None stands for a missing row."""
     if data is None or stored_sum is None:
         return not is_complete or data is stored_sum
-    return record_sum(data) == stored_sum
+    return _matches(data, stored_sum)
 
 
 def first_damaged(records: list[Row], sums: list[Row]) -> bytes | None:
@@ -52,7 +61,7 @@ def first_damaged(records: list[Row], sums: list[Row]) -> bytes | None:
     for number in range(count):
         key, data = records[number]
         summed_key, stored_sum = sums[number]
-        if key != summed_key or record_sum(data) != stored_sum:
+        if key != summed_key or not _matches(data, stored_sum):
             return min(key, summed_key)
     rest = records[count:] or sums[count:]
     return rest[0][0] if rest else None

@@ -9,7 +9,7 @@ All calls must come from one thread. An iterator must be exhausted before the ne
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from operator import itemgetter
-from typing import Final
+from typing import Any, Final
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
@@ -20,6 +20,7 @@ from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
 _KEY: Final = Bucket.KEY.value
+_row_value: Final = itemgetter(1)
 
 
 class Layers:
@@ -120,7 +121,7 @@ class Layers:
         """
         if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
             rows, next_start = self.page(bucket, start, end, rows_max)
-            return [value for _, value in rows], next_start
+            return list(map(_row_value, rows)), next_start
         return self._reader.value_page(bucket, start, end, rows_max)
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
@@ -228,10 +229,17 @@ class Layers:
         """Apply the unflushed changes for the keys in `changed` to `rows`, keeping key order."""
         if not changed:
             return rows
-        merged: dict[bytes, bytes | None] = dict(rows)
-        stored = len(merged)
+        # Typed as Any, because compiled code would copy each Row tuple. Unchanged rows are copied in slices.
+        stored: list[Any] = rows
+        merged: list[Any] = []
+        low = 0
         for key in changed:
-            merged[key] = self._changed_value(bucket, key)
-        if len(merged) == stored:
-            return [(key, value) for key, value in merged.items() if value is not None]
-        return [(key, value) for key in sorted(merged) if (value := merged[key]) is not None]
+            high = bisect_left(stored, (key,), low) if low < len(stored) else low
+            if high > low:
+                merged += stored[low:high]
+            low = high + 1 if high < len(stored) and stored[high][0] == key else high
+            value = self._changed_value(bucket, key)
+            if value is not None:
+                merged.append((key, value))
+        merged += stored[low:]
+        return merged
