@@ -85,7 +85,8 @@ def test_page_is_written_from_a_saved_result(result, document, tmp_path):
     assert command.main(arguments) == 0
     text = document.read_text()
     for name, section in page.sections(result).items():
-        assert f"before {name}\n<!-- figures: {name} -->\n\n{section}\n\n<!-- end -->\n" in text
+        written = "\nold\n" if name == page.PRINTED_ONLY else f"\n\n{section}\n\n"
+        assert f"before {name}\n<!-- figures: {name} -->{written}<!-- end -->\n" in text
     assert text.endswith("<!-- end -->\nafter\n")
     assert command.main(arguments) == 0
     assert document.read_text() == text
@@ -94,6 +95,13 @@ def test_page_is_written_from_a_saved_result(result, document, tmp_path):
     across, down = zip(*((float(one.get("cx")), float(one.get("cy"))) for one in circles), strict=True)
     assert across[0] < across[1] < across[2]
     assert down[0] > down[1] > down[2] > 0
+
+
+def test_manual_has_all_marks(result, tmp_path):
+    copy = tmp_path / "page.md"
+    copy.write_text(command.PAGE.read_text())
+    page.write(result, copy)
+    assert page.sections(result)["one"] in copy.read_text()
 
 
 @pytest.mark.parametrize("mark", ["<!-- figures: three -->", "<!-- end -->"])

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 CHART_NAME = "latency.svg"
+# The section that is for contributors: it is printed, but not written into the page.
+PRINTED_ONLY = "targets"
 # The wanted ratios of single cases: setup, case, ratio.
 CASE_TARGETS = (
     ("one", cases.H2LOAD_PUT.name, 3),
@@ -45,6 +47,8 @@ def write(result: dict[str, Any], page: Path) -> None:
     """
     text = page.read_text()
     for name, section in sections(result).items():
+        if name == PRINTED_ONLY:
+            continue
         begin, end = f"<!-- figures: {name} -->", "<!-- end -->"
         place = re.search(f"{begin}((?:(?!<!-- figures: ).)*?){end}", text, re.DOTALL)
         if place is None:
