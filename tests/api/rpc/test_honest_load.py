@@ -1,4 +1,4 @@
-"""The largest honest loads that docs/testing.md names pass with the default limits."""
+"""The largest honest loads that tests/README.md names pass with the default limits."""
 
 import asyncio
 import json
