@@ -16,11 +16,12 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.database import Contents, map_bbolt, read_contents
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
+from etcdpy.commands.utl.output import log_warning
 from etcdpy.commands.utl.unpacking import open_unpacked
 from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.storage import bolt
-from etcdpy.storage.backend import NAMES, Bucket
+from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import BadPages, MissingPages
 from etcdpy.storage.backend.read_only import MissingTable, open_read_only
 
@@ -94,7 +95,9 @@ def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Conte
     try:
         with ExitStack() as stack:
             with Progress("Checking pages") as progress:
-                view = stack.enter_context(open_read_only(_path_of(file), descriptor, progress.advance))
+                view = stack.enter_context(
+                    open_read_only(_path_of(file), descriptor, progress.advance, log_warning)
+                )
             if needs_digest:
                 raise CommandError(
                     f"{bolt.MISSING_DIGEST}: {name} is the database of a member, which has no hash; "
@@ -106,6 +109,8 @@ def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Conte
         raise foreign(name, "it is an LMDB database of another program") from error
     except MissingPages as error:
         raise truncated(name, str(error)) from error
+    except BackendCorrupt as error:
+        raise damaged(name, str(error)) from error
     except BadPages as error:
         raise damaged(name, f"{error}. Was it copied while its member was writing?") from error
 

@@ -28,6 +28,7 @@ Read `layers` first, then `backend`.
     committer       the thread that writes a batch to LMDB, in one `transaction`
     buckets         the list of buckets
     environment     creating, locking and mapping the file; `file_check` checks it for damage first
+    structure       a check of all pages, without LMDB
     reader          consistent views and scans
     long_keys       keys beyond LMDB's limit of 511 bytes
     checksums       checks of records and small buckets; `seal` stores what they need

@@ -12,7 +12,7 @@ A flush that hits a full disk therefore does not have to stop the member. With `
 stays frozen, reads continue, and `retry_flush` writes it later.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from time import perf_counter
@@ -32,15 +32,18 @@ from etcdpy.storage.backend.errors import (
     BackendError,
     BackendFull,
     VolumeFull,
+    damaged,
     explained,
     translate,
 )
+from etcdpy.storage.backend.file_check import BadPages, PageFile
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
 from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushQueue, FlushSchedule
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
+from etcdpy.storage.backend.structure import check_free_pages
 from etcdpy.storage.backend.transaction import Transaction
 from etcdpy.storage.backend.volume import Spare
 
@@ -73,7 +76,7 @@ class Backend(Layers):
     ) -> None:
         self.database = Database(path, map_bytes, sync=sync)
         try:
-            super().__init__(self.database)
+            super().__init__(self.database.reader())
         except lmdb.Error:
             self.database.close()
             raise
@@ -479,6 +482,15 @@ class Backend(Layers):
         Flush first if the view must include the latest writes. Close the view after use.
         """
         return self.database.view()
+
+    def check_free_pages(self) -> Iterator[None]:
+        """Check LMDB's meta pages and free list in steps, with a view open. Raises BackendCorrupt."""
+        with self.view() as view:
+            try:
+                # A flush may be running, but it writes the other meta page and no page of this view.
+                yield from check_free_pages(PageFile(self.database.descriptor, view.txn_id))
+            except (BadPages, OSError) as error:
+                raise damaged(self.path, str(error)) from error
 
     def observe_file(self, observer: Callable[[Database], None]) -> None:
         """Call `observer` with the current file now, and again after each flush and defragmentation."""

@@ -32,7 +32,8 @@ from etcdpy.storage.backend.errors import (
 )
 from etcdpy.storage.backend.file_check import check_file
 from etcdpy.storage.backend.reader import Reader
-from etcdpy.storage.backend.seal import Seal, stored_seal
+from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
+from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.tally import Tally
 
 # Address space to reserve; it uses no disk or memory. The size is halved until the system accepts it.
@@ -100,7 +101,11 @@ class Database:
         """Return the stored seal, or None if the file is new or an earlier release wrote to it last."""
         with self.env.begin() as txn:
             seal = stored_seal(txn)
-            return seal if seal is not None and seal.txn_id == txn.id() else None
+            if seal is not None and seal.txn_id == txn.id():
+                return seal
+            if txn.get(SEAL_NAME) is not None:
+                check_structure(self.path)  # an outdated page of the main tree looks the same
+        return None
 
     def _open_tables(self, *, may_create: bool) -> list[Any]:
         """Open all tables in one transaction, which writes nothing unless a table is created."""

@@ -24,6 +24,7 @@ OVERFLOW: Final = 4
 # flags, depth, four counts and root; last page, transaction id. The first padding field holds the page size.
 _META: Final = Struct("=IIQQ" + 2 * "IHHQQQQQ" + "QQ")
 _MAGIC: Final = Struct("=I").pack(0xBEEFC0DE)
+_VERSION_END: Final = PAGE.size + 8
 NO_PAGE: Final = (1 << 64) - 1
 _PAGE_BYTES_MIN: Final = 1 << 9
 _PAGE_BYTES_MAX: Final = 1 << 16
@@ -58,9 +59,17 @@ def check_file(path: Path) -> None:
 
 
 class PageFile:
-    """The pages of an LMDB file, read without mapping it. Raises BadPages."""
+    """The pages of an LMDB file, read without mapping it. Raises BadPages.
 
-    def __init__(self, descriptor: int) -> None:
+    Args:
+        txn_id: the state of an open view, whose meta page must still exist. The default is the newest.
+
+    Attributes:
+        own_pages: the number of pages in the main tree and in the tree of the free list.
+        page_count: the number of pages, including free pages after the end of the file.
+    """
+
+    def __init__(self, descriptor: int, txn_id: int | None = None) -> None:
         self._descriptor = descriptor
         head = os.pread(descriptor, PAGE.size + _META.size, 0)
         if head[PAGE.size : PAGE.size + len(_MAGIC)] != _MAGIC:
@@ -71,52 +80,81 @@ class PageFile:
         if not _PAGE_BYTES_MIN <= self.page_bytes <= _PAGE_BYTES_MAX:
             raise BadPages(f"a page cannot have {self.page_bytes} bytes")
         self._pages = os.fstat(descriptor).st_size // self.page_bytes
-        metas = [_META.unpack_from(self._read(number), PAGE.size) for number in (0, 1)]
-        newest = max(metas, key=lambda meta: int(meta[21]))
-        self._free_root, self._last_page = int(newest[11]), int(newest[20])
-        self.main_rows, self.main_root = int(newest[18]), int(newest[19])
+        self._metas = [self._read(0), self._read(1)]
+        metas = [_META.unpack_from(page, PAGE.size) for page in self._metas]
+        self._txn_ids = [int(meta[21]) for meta in metas]
+        meta = metas[self._txn_ids.index(max(self._txn_ids)) if txn_id is None else txn_id % 2]
+        if txn_id is not None and meta[21] != txn_id:
+            raise BadPages(f"its meta page has transaction {meta[21]} instead of {txn_id}")
+        self.free_rows, self.free_root = int(meta[10]), int(meta[11])
+        self.main_rows, self.main_root = int(meta[18]), int(meta[19])
+        self.own_pages = int(sum(meta[7:10]) + sum(meta[15:18]))
+        self.page_count = int(meta[20]) + 1
+
+    def check_metas(self) -> None:
+        """Check that the two meta pages describe consecutive states of one file."""
+        for number, page in enumerate(self._metas):
+            fields = _META.unpack_from(page, PAGE.size)
+            is_valid = page[PAGE.size : _VERSION_END] == self._metas[0][PAGE.size : _VERSION_END]
+            if not is_valid or PAGE.unpack_from(page)[0] != number or fields[4] != self.page_bytes:
+                raise BadPages(f"its meta page {number} cannot be read")
+        even, odd = self._txn_ids
+        if (even or odd) and (even % 2 or abs(even - odd) != 1):
+            raise BadPages(f"its meta pages have the transactions {even} and {odd}")
 
     def check_length(self) -> None:
         """Check that the file is long enough to contain every page that is in use."""
-        free_root, last_page = self._free_root, self._last_page
-        missing = last_page + 1 - self._pages
+        missing = self.page_count - self._pages
         if missing <= 0:
             return
         # Every free page is listed once.
-        free = sum(1 for number in self._free_pages(free_root) if self._pages <= number <= last_page)
-        if free < missing:
+        for numbers in self.free_lists():
+            missing -= len([number for number in numbers if self._pages <= number < self.page_count])
+        if missing > 0:
             raise self._truncated()
 
-    def _free_pages(self, root: int) -> Iterator[int]:
-        """Yield all free page numbers. Each value in the free-page tree is a list of page numbers."""
+    def free_lists(self) -> Iterator[list[int]]:
+        """Yield the free page numbers, in one list for each transaction that has freed some."""
+        for _, value in self.rows(self.free_root):
+            count = int.from_bytes(value[: _NUMBER.size], "little")
+            if (1 + count) * _NUMBER.size > len(value) or len(value) % _NUMBER.size:
+                raise BadPages("its list of free pages cannot be read")
+            yield memoryview(value).cast("Q")[1 : 1 + count].tolist()
+
+    def rows(self, root: int) -> Iterator[tuple[int, bytes]]:
+        """Yield the flags and the value of each row of the main tree or the free list, unsorted."""
         waiting = [] if root == NO_PAGE else [root]
         visits = 0
         while waiting:
             visits += 1
             if visits > self._pages:
-                raise BadPages("its list of free pages has a cycle")
-            page = self._read(waiting.pop())
-            _, _, flags, lower, _ = PAGE.unpack_from(page)
-            if not flags & (BRANCH | LEAF) or lower > self.page_bytes:
-                raise BadPages("its list of free pages cannot be read")
+                raise BadPages("its own pages form a cycle")
+            number = waiting.pop()
+            page = self._read(number)
+            stored_number, _, flags, lower, _ = PAGE.unpack_from(page)
+            if stored_number != number or flags not in (BRANCH, LEAF) or lower > self.page_bytes:
+                raise BadPages(f"page {number} is not a part of a table")
             for place in range(PAGE.size, lower, 2):
                 node = int.from_bytes(page[place : place + 2], "little")
+                if node + NODE.size > self.page_bytes:
+                    raise BadPages("a row is outside its page")
                 low, high, more, key_bytes = NODE.unpack_from(page, node)
-                if flags & BRANCH:
+                if flags == BRANCH:
                     waiting.append(low | high << 16 | more << 32)
                     continue
-                start = node + NODE.size + key_bytes
-                value = page[start : start + (low | high << 16)]
+                start, size = node + NODE.size + key_bytes, low | high << 16
+                value = page[start : start + size]
                 if more & IN_OVERFLOW:
-                    (first,) = _NUMBER.unpack_from(page, start)
-                    value = self._read(first, PAGE.size + (low | high << 16))[PAGE.size :]
-                numbers = memoryview(value).cast("Q")
-                yield from numbers[1 : 1 + numbers[0]].tolist()
+                    first = int.from_bytes(page[start : start + _NUMBER.size], "little")
+                    value = self._read(first, PAGE.size + size)[PAGE.size :]
+                yield more, value
 
     def _read(self, number: int, size: int = 0) -> bytes:
         """Read a whole page, or `size` bytes starting at that page."""
         size = size or self.page_bytes
-        data = os.pread(self._descriptor, size, number * self.page_bytes) if number < self._pages else b""
+        start = number * self.page_bytes
+        is_inside = start + size <= self._pages * self.page_bytes
+        data = os.pread(self._descriptor, size, start) if is_inside else b""
         if len(data) < size:
             raise self._truncated()
         return data

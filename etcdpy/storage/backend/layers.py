@@ -13,9 +13,8 @@ from typing import Any, Final
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
-from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.long_keys import CHUNK, Row
-from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX
+from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
 from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
@@ -29,10 +28,10 @@ class Layers:
     `Backend` inherits from this class instead of wrapping it, to save a call on each read and write.
     """
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, reader: Reader) -> None:
         self._hidden: Batch | None = None  # while writes are staged, the batch that is not active
         self._open, self._frozen = Batch(), Batch()
-        self._reader = database.reader()
+        self._reader = reader
         self._read = self._reader.read
 
     # ---- reads and writes

@@ -4,35 +4,24 @@ A copy may be truncated, or may mix pages from different times if a member was w
 would crash on such a file or return wrong rows, so all pages of the needed tables are validated first.
 """
 
-import mmap
-import struct
-from collections.abc import Callable, Iterator
+import os
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from struct import Struct
 from typing import Any, Final
 
 import lmdb
 
-from etcdpy.storage.backend.buckets import ETCD_BUCKETS, NAMES, TAILS_NAME
+from etcdpy.storage.backend.buckets import DIGESTED, ETCD_BUCKETS, NAMES, TAILS_NAME, Bucket
+from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.environment import engine_options
-from etcdpy.storage.backend.file_check import (
-    BRANCH,
-    IN_OVERFLOW,
-    LEAF,
-    NO_PAGE,
-    NODE,
-    OVERFLOW,
-    PAGE,
-    BadPages,
-    PageFile,
-)
+from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.reader import Reader
+from etcdpy.storage.backend.seal import Seal, stored_seal
+from etcdpy.storage.backend.structure import TableCheck
 
-# Table descriptor: padding, flags, depth, three page counts, row count, root page.
-_TABLE: Final = Struct("=IHHQQQQQ")
-_NUMBER: Final = Struct("=Q")
 _NAMES: Final = (*(NAMES[bucket] for bucket in sorted(ETCD_BUCKETS)), TAILS_NAME)
+_SUMS_NAME: Final = NAMES[Bucket.SUMS]
 
 
 class MissingTable(Exception):
@@ -40,39 +29,70 @@ class MissingTable(Exception):
 
 
 @contextmanager
-def open_read_only(path: Path, descriptor: int, on_read: Callable[[int], None]) -> Iterator[Reader]:
-    """Validate an open file and yield a view of it. The view has only etcd's buckets.
+def open_read_only(
+    path: Path, descriptor: int, on_read: Callable[[int], None], warn: Callable[[str], None]
+) -> Iterator[Reader]:
+    """Validate an open file and yield a view of etcd's buckets. Records are checked when they are read.
+
+    Damage to the other tables does not matter, so a member's last copy can be restored despite it.
 
     Args:
         on_read: called with the number of bytes that were checked since its last call.
+        warn: called for each small bucket that is damaged, and if the records cannot be checked.
 
     Raises:
         BadPages: the file is damaged. The subclass MissingPages means that it is truncated.
         MissingTable: the file is not an etcdpy database.
     """
-    file = PageFile(descriptor)
-    file.check_length()
-    with mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ) as data:
-        size_bytes = len(data)
-        try:
-            _TableCheck(data, file.page_bytes, on_read).check_all(file.main_root, file.main_rows)
-        except struct.error as error:
-            raise BadPages("a row is outside its page") from error
+    names = list(_NAMES)
+    with TableCheck(descriptor, on_read) as check:
+        for name in names:
+            if name not in check.tables:
+                raise MissingTable(name.decode())
+        for name in names:
+            check.check_table(name)
+        if _SUMS_NAME in check.tables:
+            try:
+                check.check_table(_SUMS_NAME)
+                names.append(_SUMS_NAME)
+            except BadPages as error:
+                warn(f"the records cannot be checked, because their checksums are damaged ({error})")
+    with open_tables(path, descriptor, names, warn) as view:
+        yield view
+
+
+@contextmanager
+def open_tables(
+    path: Path, descriptor: int, names: Collection[bytes], warn: Callable[[str], None]
+) -> Iterator[Reader]:
+    """Yield a view in which only these tables may be read. They must have passed a `TableCheck`.
+
+    Args:
+        warn: called for each small bucket that differs from its digest. The view then accepts the bucket.
+
+    Raises:
+        BadPages: LMDB has reported an error.
+    """
     try:
         env = lmdb.open(
             str(path),
             subdir=False,
             readonly=True,
             lock=False,
-            map_size=size_bytes,
-            max_dbs=len(_NAMES),
+            map_size=os.fstat(descriptor).st_size,
+            max_dbs=len(names),
             **engine_options(path),
         )
     except lmdb.Error as error:
         raise BadPages(str(error)) from error
     try:
-        tables: list[Any] = [env.open_db(name, create=False) for name in _NAMES]
-        with Reader(env, tables[:-1], tables[-1]) as view:
+        tables: list[Any] = [
+            env.open_db(NAMES[bucket], create=False) if NAMES[bucket] in names else None for bucket in Bucket
+        ]
+        if _SUMS_NAME not in names:
+            del tables[Bucket.SUMS :]
+        tails = env.open_db(TAILS_NAME, create=False)
+        with Reader(env, tables, tails, None, _accepted_seal(env, tables, tails, warn)) as view:
             yield view
     except lmdb.Error as error:
         raise BadPages(str(error)) from error
@@ -80,95 +100,19 @@ def open_read_only(path: Path, descriptor: int, on_read: Callable[[int], None]) 
         env.close()
 
 
-class _TableCheck:
-    """Checks that each table is a tree with sorted keys, the right row count and no shared pages."""
-
-    def __init__(self, data: mmap.mmap, page_bytes: int, on_read: Callable[[int], None]) -> None:
-        self._data = data
-        self._page_bytes = page_bytes
-        self._on_read = on_read
-        self._is_visited = bytearray(len(data) // page_bytes)
-        self._unreported_pages = 0
-
-    def check_all(self, main_root: int, main_rows: int) -> None:
-        tables: dict[bytes, bytes] = {}
-        self._check_table(main_root, main_rows, tables)
-        for name in _NAMES:
-            if len(tables.get(name, b"")) != _TABLE.size:
-                raise MissingTable(name.decode())
-        for name in _NAMES:
-            _, flags, _, _, _, _, rows, root = _TABLE.unpack(tables[name])
-            if flags:
-                raise BadPages(f"table {name.decode()} has flags {flags:#x}")
-            self._check_table(root, rows, None)
-
-    def _check_table(self, root: int, rows: int, tables: dict[bytes, bytes] | None) -> None:
-        """Check one table's tree. For the main tree, pass `tables` to collect its table descriptors."""
-        found = 0
-        pending: list[tuple[int, bytes, bytes | None]] = [] if root == NO_PAGE else [(root, b"", None)]
-        while pending:
-            number, low, high = pending.pop()
-            page = self._visit(number, 1)
-            _, _, flags, lower, _ = PAGE.unpack_from(page)
-            if flags not in (BRANCH, LEAF) or not PAGE.size < lower <= len(page) or lower % 2:
-                raise BadPages(f"page {number} is not a part of a table")
-            offsets: list[int] = memoryview(page)[PAGE.size : lower].cast("H").tolist()
-            if flags == LEAF:
-                self._check_leaf(page, offsets, low, high, tables)
-                found += len(offsets)
-                continue
-            for offset in reversed(offsets):
-                first, second, third, key_bytes = NODE.unpack_from(page, offset)
-                start = offset + NODE.size
-                key = low if offset == offsets[0] else page[start : start + key_bytes]
-                if start + key_bytes > len(page) or key < low or (high is not None and key >= high):
-                    raise BadPages(f"the keys of page {number} are not in order")
-                pending.append((first | second << 16 | third << 32, key, high))
-                high = key
-            self._on_read(self._unreported_pages * self._page_bytes)
-            self._unreported_pages = 0
-        if found != rows:
-            raise BadPages(f"a table has {found} rows instead of {rows}")
-
-    def _check_leaf(
-        self,
-        page: bytes,
-        offsets: list[int],
-        low: bytes,
-        high: bytes | None,
-        tables: dict[bytes, bytes] | None,
-    ) -> None:
-        previous = b""
-        header_bytes: int = NODE.size
-        for offset in offsets:
-            node: tuple[int, int, int, int] = NODE.unpack_from(page, offset)
-            size_low, size_high, flags, key_bytes = node
-            value_bytes = size_low | size_high << 16
-            middle = offset + header_bytes + key_bytes
-            key = page[middle - key_bytes : middle]
-            if key <= previous or key < low or (high is not None and key >= high):
-                raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
-            previous = key
-            if flags == IN_OVERFLOW:
-                pages = -(-(PAGE.size + value_bytes) // self._page_bytes)
-                number: int = _NUMBER.unpack_from(page, middle)[0]
-                if PAGE.unpack_from(self._visit(number, pages))[2] != OVERFLOW:
-                    raise BadPages(f"page {number} is not a part of a value")
-            elif middle + value_bytes > len(page) or (flags and tables is None):
-                raise BadPages(f"a row of page {_NUMBER.unpack_from(page)[0]} cannot be read")
-            elif flags and tables is not None:
-                tables[key] = page[middle : middle + value_bytes]
-
-    def _visit(self, number: int, count: int) -> bytes:
-        """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
-        if number + count > len(self._is_visited):
-            raise BadPages(f"it refers to page {number + count - 1} of {len(self._is_visited)}")
-        for one in range(number, number + count):
-            if self._is_visited[one]:
-                raise BadPages(f"page {one} is used twice")
-            self._is_visited[one] = 1
-        self._unreported_pages += count
-        page = self._data[number * self._page_bytes : (number + 1) * self._page_bytes]
-        if _NUMBER.unpack_from(page)[0] != number:
-            raise BadPages(f"page {number} has the wrong page number")
-        return page
+def _accepted_seal(env: Any, tables: list[Any], tails: Any, warn: Callable[[str], None]) -> Seal | None:
+    """Return the seal with the digests that the buckets really have, or None if it is missing or stale."""
+    with env.begin() as txn:
+        stored = stored_seal(txn)
+        if stored is None or stored.txn_id != txn.id():
+            return None
+    seal = stored.copy()
+    with Reader(env, tables, tails) as view:
+        for bucket in DIGESTED:
+            if tables[bucket] is not None:
+                seal.digests[bucket] = 0
+                for rows in view.pieces(bucket, b"", None):
+                    seal.digests[bucket] = digest_of(rows, seal.digests[bucket])
+                if seal.digests[bucket] != stored.digests[bucket]:
+                    warn(f"the bucket {NAMES[bucket].decode()} does not match its checksum")
+    return seal

@@ -76,6 +76,11 @@ class Reader:
             raise lmdb.CorruptedError("it has lost its latest changes")
 
     @property
+    def txn_id(self) -> int:
+        """The id of the LMDB transaction that produced this view's state."""
+        return int(self._txn.id())
+
+    @property
     def has_all_sums(self) -> bool:
         """Whether every record must have a checksum, and every checksum a record."""
         return self._seal is not None and self._seal.is_complete and len(self.dbs) > _SUMS

@@ -1,0 +1,240 @@
+"""Check the trees and the free list of an LMDB file, without LMDB.
+
+LMDB trusts its pages, and crashes or returns wrong rows if they are damaged. `check_structure` reads the
+whole file. `check_free_pages` reads only LMDB's own pages, and also works while the file is being written.
+"""
+
+import mmap
+import os
+import struct
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from struct import Struct
+from typing import Final
+
+from etcdpy.storage.backend.errors import damaged
+from etcdpy.storage.backend.file_check import (
+    BRANCH,
+    IN_OVERFLOW,
+    LEAF,
+    NO_PAGE,
+    NODE,
+    OVERFLOW,
+    PAGE,
+    BadPages,
+    PageFile,
+)
+
+# Table descriptor: padding, flags, depth, three page counts, row count, root page.
+TABLE: Final = Struct("=IHHQQQQQ")
+_IS_TABLE: Final = 2  # the flag of a row in the main tree that is a table descriptor
+_NUMBER: Final = Struct("=Q")
+_OVERFLOW_PAGE: Final = Struct("=QHHI")  # page number, padding, flags, number of pages
+_STEP_PAGES: Final = 8192
+
+
+def _ignore(_size_bytes: int) -> None:
+    """Default callback: does nothing."""
+
+
+def check_structure(path: Path) -> None:
+    """Check all pages of a file that nobody is writing. Raises BackendCorrupt."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        with TableCheck(descriptor) as check:
+            for name in check.tables:
+                check.check_table(name)
+            check.check_rest()
+    except BadPages as error:
+        raise damaged(path, str(error)) from error
+    finally:
+        os.close(descriptor)
+
+
+def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterator[None]:
+    """Check the meta pages and the free list, in short steps. Raises BadPages.
+
+    Args:
+        is_used: a flag for each page of the tables. Without it, only their number is compared.
+    """
+    file.check_metas()
+    is_taken = bytearray(file.page_count) if is_used is None else is_used
+    pages = 2 + file.own_pages
+    for flags, value in file.rows(file.main_root):
+        if flags == _IS_TABLE and len(value) == TABLE.size:
+            fields = TABLE.unpack(value)
+            pages += fields[3] + fields[4] + fields[5]
+    for numbers in file.free_lists():
+        previous = file.page_count
+        for number in numbers:
+            if not 2 <= number < previous:
+                raise BadPages("its list of free pages is not in order")
+            if is_taken[number]:
+                raise BadPages(f"the free page {number} is in use, or listed twice")
+            is_taken[number], previous = 1, number
+            pages += 1
+            if pages % _STEP_PAGES == 0:
+                yield None
+        yield None
+    if pages != file.page_count:
+        raise BadPages(f"{pages} of its {file.page_count} pages are in use or free")
+
+
+class TableCheck:
+    """Checks that each table is a tree with sorted keys, the right row count and no shared pages.
+
+    All methods raise BadPages. Entering the context checks the file's length and its main tree.
+
+    Args:
+        on_read: called with the number of bytes that were checked since its last call.
+
+    Attributes:
+        tables: the descriptor of each table, by name.
+    """
+
+    def __init__(self, descriptor: int, on_read: Callable[[int], None] = _ignore) -> None:
+        self._file = file = PageFile(descriptor)
+        file.check_length()
+        self._data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+        self._page_bytes = file.page_bytes
+        self._on_read = on_read
+        self._pages = min(file.page_count, len(self._data) // file.page_bytes)
+        self._is_visited = bytearray(file.page_count)
+        self._unreported_pages = 0
+        self.tables: dict[bytes, bytes] = {}
+
+    def __enter__(self) -> "TableCheck":
+        try:
+            self._check_tree(self._file.main_root, self._file.main_rows, self.tables)
+        except BadPages:
+            self._data.close()
+            raise
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self._data.close()
+
+    def check_table(self, name: bytes) -> None:
+        """Check one of `tables`."""
+        try:
+            if len(self.tables[name]) != TABLE.size:
+                raise BadPages("its descriptor cannot be read")
+            _, flags, _, _, _, _, rows, root = TABLE.unpack(self.tables[name])
+            if flags:
+                raise BadPages(f"it has flags {flags:#x}")
+            self._check_tree(root, rows, None)
+        except BadPages as error:
+            raise BadPages(f"table {name.decode(errors='replace')}: {error}") from error
+
+    def check_rest(self) -> None:
+        """Check the meta pages, and that no page of the tables checked so far is on the free list."""
+        self._check_tree(self._file.free_root, self._file.free_rows, None, is_numbered=True)
+        for _ in check_free_pages(self._file, self._is_visited):
+            pass
+
+    def _check_tree(
+        self, root: int, rows: int, tables: dict[bytes, bytes] | None, *, is_numbered: bool = False
+    ) -> None:
+        """Check one tree.
+
+        Args:
+            tables: receives the table descriptors of the main tree. None for other trees.
+            is_numbered: whether the keys are numbers in native byte order, as in the free list.
+        """
+        found = 0
+        pending: list[tuple[int, bytes, bytes | None]] = [] if root == NO_PAGE else [(root, b"", None)]
+        while pending:
+            number, low, high = pending.pop()
+            page = self._visit(number, 1)
+            _, _, flags, lower, _ = PAGE.unpack_from(page)
+            if flags not in (BRANCH, LEAF) or not PAGE.size < lower <= len(page) or lower % 2:
+                raise BadPages(f"page {number} is not a part of a table")
+            offsets: list[int] = memoryview(page)[PAGE.size : lower].cast("H").tolist()
+            try:
+                if flags == LEAF:
+                    self._check_leaf(page, offsets, low, high, tables, is_numbered)
+                    found += len(offsets)
+                else:
+                    pending += _children(page, offsets, low, high, is_numbered)
+                    self._on_read(self._unreported_pages * self._page_bytes)
+                    self._unreported_pages = 0
+            except struct.error as error:
+                raise BadPages("a row is outside its page") from error
+        if found != rows:
+            raise BadPages(f"a table has {found} rows instead of {rows}")
+
+    def _check_leaf(
+        self,
+        page: bytes,
+        offsets: list[int],
+        low: bytes,
+        high: bytes | None,
+        tables: dict[bytes, bytes] | None,
+        is_numbered: bool,
+    ) -> None:
+        previous = b""
+        header_bytes: int = NODE.size
+        for offset in offsets:
+            node: tuple[int, int, int, int] = NODE.unpack_from(page, offset)
+            size_low, size_high, flags, key_bytes = node
+            value_bytes = size_low | size_high << 16
+            middle = offset + header_bytes + key_bytes
+            key = page[middle - key_bytes : middle]
+            if is_numbered:
+                key = _sortable(key)
+            if key <= previous or key < low or (high is not None and key >= high):
+                raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
+            previous = key
+            if flags == IN_OVERFLOW:
+                pages = -(-(PAGE.size + value_bytes) // self._page_bytes)
+                number: int = _NUMBER.unpack_from(page, middle)[0]
+                _, _, kind, stored_pages = _OVERFLOW_PAGE.unpack_from(self._visit(number, pages))
+                if kind != OVERFLOW or stored_pages < pages:
+                    raise BadPages(f"page {number} is not a part of a value")
+                self._mark(number + pages, stored_pages - pages)  # a value may shrink within a transaction
+            elif middle + value_bytes > len(page) or (flags and (tables is None or flags != _IS_TABLE)):
+                raise BadPages(f"a row of page {_NUMBER.unpack_from(page)[0]} cannot be read")
+            elif flags and tables is not None:
+                tables[key] = page[middle : middle + value_bytes]
+
+    def _visit(self, number: int, count: int) -> bytes:
+        """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
+        self._mark(number, count)
+        page = self._data[number * self._page_bytes : (number + 1) * self._page_bytes]
+        if _NUMBER.unpack_from(page)[0] != number:
+            raise BadPages(f"page {number} has the wrong page number")
+        return page
+
+    def _mark(self, number: int, count: int) -> None:
+        if number + count > self._pages:
+            raise BadPages(f"it refers to page {number + count - 1} of {self._pages}")
+        for one in range(number, number + count):
+            if self._is_visited[one]:
+                raise BadPages(f"page {one} is used twice")
+            self._is_visited[one] = 1
+        self._unreported_pages += count
+
+
+def _children(
+    page: bytes, offsets: list[int], low: bytes, high: bytes | None, is_numbered: bool
+) -> list[tuple[int, bytes, bytes | None]]:
+    """Return the page number and the key range of each child of a branch page, last child first."""
+    children: list[tuple[int, bytes, bytes | None]] = []
+    for offset in reversed(offsets):
+        first, second, third, key_bytes = NODE.unpack_from(page, offset)
+        start = offset + NODE.size
+        key = low
+        if offset != offsets[0]:
+            key = (
+                _sortable(page[start : start + key_bytes]) if is_numbered else page[start : start + key_bytes]
+            )
+        if start + key_bytes > len(page) or key < low or (high is not None and key >= high):
+            raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
+        children.append((first | second << 16 | third << 32, key, high))
+        high = key
+    return children
+
+
+def _sortable(key: bytes) -> bytes:
+    number: int = _NUMBER.unpack(key)[0]
+    return number.to_bytes(8, "big")

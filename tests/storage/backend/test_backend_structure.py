@@ -1,0 +1,68 @@
+"""The checks of LMDB's trees, free list and meta pages."""
+
+import struct
+from pathlib import Path
+
+import pytest
+
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.storage.backend.file_check import PageFile
+from etcdpy.storage.backend.structure import check_structure
+
+
+def write_some(path: Path, value: bytes) -> None:
+    backend = Backend.open(path, map_bytes=1 << 28, sync=False)
+    for _ in range(3):
+        for number in range(300):
+            backend.put(Bucket.INDEX, b"%d" % number, value * 50)
+        backend.flush_sync()
+    backend.close()
+
+
+def pages_of(path: Path) -> tuple[PageFile, list[int]]:
+    with path.open("rb") as file:
+        pages = PageFile(file.fileno())
+        return pages, next(pages.free_lists())
+
+
+@pytest.mark.parametrize("damage", ["order", "count", "meta"])
+def test_damage_to_lmdbs_own_pages_is_found_while_running(tmp_path: Path, damage: str) -> None:
+    path = tmp_path / "db"
+    write_some(path, b"a")
+    pages, free = pages_of(path)
+    data = path.read_bytes()
+    listed = struct.pack("=3Q", len(free), *free[:2])
+    backend = Backend.open(path, map_bytes=1 << 28)
+    try:
+        assert list(backend.check_free_pages())
+        with path.open("r+b") as file:
+            if damage == "meta":
+                with backend.view() as view:
+                    file.seek((view.txn_id + 1) % 2 * pages.page_bytes)
+                file.write(bytes(pages.page_bytes))
+            else:
+                file.seek(data.index(listed, pages.free_root * pages.page_bytes))
+                file.write(struct.pack("=2Q", len(free) - (damage == "count"), free[damage == "order"]))
+        with pytest.raises(BackendCorrupt, match="is damaged"):
+            list(backend.check_free_pages())
+    finally:
+        backend.abandon()
+    with pytest.raises(BackendCorrupt):
+        check_structure(path)
+
+
+def test_outdated_main_page_is_not_taken_for_the_work_of_an_earlier_release(tmp_path: Path) -> None:
+    path = tmp_path / "db"
+    write_some(path, b"a")
+    pages, _ = pages_of(path)
+    size = pages.page_bytes
+    old = path.read_bytes()[pages.main_root * size :][:size]
+    backend = Backend.open(path, map_bytes=1 << 28, sync=False)
+    backend.put(Bucket.INDEX, b"1", b"new")
+    backend.close()
+    root = pages_of(path)[0].main_root
+    with path.open("r+b") as file:
+        file.seek(root * size)
+        file.write(struct.pack("=Q", root) + old[8:])
+    with pytest.raises(BackendCorrupt, match="is in use"):
+        Backend.open(path, map_bytes=1 << 28)
