@@ -28,6 +28,7 @@ Read `store` first.
     watcher_index    finding the watchers of a key
     watch_history    reading past events for lagging watchers
     record_import    loading and validating the records of a snapshot
+    scrub            searching for damage by comparing the records with the index
     usage_scan       measuring the space used under a prefix
 """
 

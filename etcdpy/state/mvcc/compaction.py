@@ -17,13 +17,16 @@ is written once per window.
 Readers see the compaction immediately, while the records are removed in the background. `scheduledCompactRev`
 is stored when the request is applied, and `finishedCompactRev` at the end. A link is removed after its
 record, so a member that stops halfway resumes with the remaining links.
+
+A link has no checksum, so it is compared with its two records before one of them is removed. A damaged record
+is removed like any other, which is how a single member gets rid of it. Damage is reported, and the compaction
+then has no hash.
 """
 
 from collections.abc import Iterator
 from heapq import merge
 from typing import Final
 
-from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.compaction_hash import (
     CompactionHash,
     CompactionHashes,
@@ -31,8 +34,15 @@ from etcdpy.state.mvcc.compaction_hash import (
     page_digest,
     record_digest,
 )
-from etcdpy.state.mvcc.errors import CorruptStore
-from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, Row, forget, replaced_record
+from etcdpy.state.mvcc.errors import CorruptStore, Finding
+from etcdpy.state.mvcc.key_index import (
+    TOMBSTONE_BYTES,
+    describes,
+    forget,
+    record_key,
+    replaced_record,
+    split_link,
+)
 from etcdpy.state.mvcc.metrics import StoreMetrics
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES, record_pages
 from etcdpy.state.mvcc.records import (
@@ -43,7 +53,9 @@ from etcdpy.state.mvcc.records import (
     is_tombstone,
     main_of,
 )
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, Bucket, DamagedRecord
+from etcdpy.storage.backend.layers import Layers
+from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value
@@ -56,6 +68,7 @@ NOTHING_COMPACTED: Final = -1
 TAIL_ROWS_PER_LINK: Final = 8
 # Maximum pages of links that are sorted together as one window. At 1,000 links per page, that is 18 MB.
 WINDOW_RUNS_MAX: Final = 1024
+FINDINGS_MAX: Final = 1000
 
 
 class Compaction:
@@ -65,6 +78,7 @@ class Compaction:
         previous: the revision of the preceding compaction, which finishes before this one starts.
         is_resumed: whether it was scheduled before the store was opened. This member, or the member that sent
             the snapshot, may already have removed some records, so a resumed compaction has no hash.
+        findings: receives the damage that the compaction meets.
     """
 
     def __init__(
@@ -74,6 +88,7 @@ class Compaction:
         previous: int,
         metrics: StoreMetrics,
         hashes: CompactionHashes,
+        findings: list[Finding],
         *,
         is_resumed: bool,
     ) -> None:
@@ -82,7 +97,10 @@ class Compaction:
         self._previous = previous
         self._metrics = metrics
         self._hashes = hashes
+        self._findings = findings
         self._is_resumed = is_resumed
+        self._has_hash = not is_resumed
+        self._read_bytes = 0  # size of the records read in the current step
         self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
         self._position: bytes | None = b""  # start of the next window in LINKS
@@ -92,7 +110,7 @@ class Compaction:
 
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
-        self._rows_max = limit
+        self._rows_max, self._read_bytes = limit, 0
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
         self._digests = []
@@ -102,13 +120,21 @@ class Compaction:
         if self._is_resumed:
             self._hashes.drop_digests(self.revision)
         else:
-            yield from self._read_tail_if_large()
+            yield from self._unless_damaged(self._read_tail_if_large())
         while self._position is not None:
             yield from self._remove_window()
         yield from self._remove_unlinked_tombstones()
-        if not self._is_resumed:
-            yield from self._find_survivor()
+        if self._has_hash:
+            yield from self._unless_damaged(self._find_survivor())
+        if self._has_hash:
             self._hashes.add(self._hash)
+
+    def _unless_damaged(self, steps: Iterator[bool]) -> Iterator[bool]:
+        """Run a scan that only the hash needs, and give it up at a damaged record."""
+        try:
+            yield from steps
+        except DamagedRecord as error:
+            self._report(Finding(str(error), None, True))
 
     def _read_tail_if_large(self) -> Iterator[bool]:
         """If per-record digests may not fit, compute one digest per page of records since `previous`."""
@@ -136,10 +162,15 @@ class Compaction:
         start = self._position
         runs: list[bytes] = []
         while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
-            links, self._position = self._backend.value_page(
-                _LINKS, self._position, self._end, self._rows_max
-            )
-            runs.append(_pack_sorted([replaced_record(link) for link in links]))
+            links, self._position = self._backend.page(_LINKS, self._position, self._end, self._rows_max)
+            replaced: list[bytes] = []
+            for revision, link in links:
+                if self._read_bytes > PAGE_BYTES:
+                    yield True
+                entry = split_link(link)[0]
+                if self._is_replaced(entry, revision):
+                    replaced.append(replaced_record(entry))
+            runs.append(_pack_sorted(replaced))
             yield True
         records = iter(merge(*[_unpack(run) for run in runs]))
         while self._remove_replaced(records):
@@ -148,21 +179,42 @@ class Compaction:
             start = self._remove_links(start, self._position or self._end)
             yield True
 
+    def _is_replaced(self, entry: bytes, revision: bytes) -> bool:
+        """Check the link from `revision` to `entry`. Return whether the entry's record is to be removed."""
+        record = replaced_record(entry)
+        key, is_same_key = b"", False
+        if len(record) >= REVISION_BYTES and record < revision:
+            old = self._peek(record)
+            if old is None and (self._is_resumed or is_tombstone(record)):
+                return True  # removed already, except for the checksum of a record that was lost
+            new = self._peek(revision) or self._peek(revision + TOMBSTONE_MARK)
+            key = record_key(new or b"")
+            is_same_key = bool(key) and key == record_key(old or b"")
+            if is_same_key and describes(entry, record, old or b""):
+                return True
+            # One damaged record explains the difference, so the link is right.
+            if self._is_damaged(record):
+                return True
+            if self._is_damaged(revision) or self._is_damaged(revision + TOMBSTONE_MARK):
+                return old is not None and describes(entry, record, old)
+        reason = f"the link at revision {main_of(revision)} does not match its records"
+        self._report(Finding(reason, key or None))
+        return is_same_key
+
     def _remove_replaced(self, records: Iterator[bytes]) -> bool:
         """Remove the next batch of replaced records. Return whether there were any."""
         needs_digests = self._hashes.has_digests(self.revision)
-        count = read_bytes = 0
+        count = 0
         for record in records:
             # Skip the read if no digest is needed and the record cannot have been removed already.
             if not (needs_digests or self._is_resumed or is_tombstone(record)):
                 self._remove(record)
-            elif (data := self._backend.get(_KEY, record)) is not None:
-                read_bytes += len(data)
+            elif (data := self._read(record)) is not None:
                 if needs_digests:
                     self._digests.append(record_digest(record, data))
                 self._remove(record)
             count += 1
-            if count >= self._rows_max or read_bytes > PAGE_BYTES:
+            if count >= self._rows_max or self._read_bytes > PAGE_BYTES:
                 break
         return count > 0
 
@@ -171,16 +223,14 @@ class Compaction:
         backend = self._backend
         links, position = backend.page(_LINKS, start, end, self._rows_max)
         kept_tombstones = encode_main(self.revision)
-        read_bytes = 0
         for revision, _ in links:
-            if read_bytes > PAGE_BYTES:
+            if self._read_bytes > PAGE_BYTES:
                 return revision
             backend.delete(_LINKS, revision)
             if revision < kept_tombstones:
                 record = revision + TOMBSTONE_MARK
-                if (data := backend.get(_KEY, record)) is not None:
-                    read_bytes += len(data)
-                    self._remove_tombstone((record, data))
+                if (data := self._read(record)) is not None:
+                    self._remove_tombstone(record, data)
         return position
 
     def _remove_unlinked_tombstones(self) -> Iterator[bool]:
@@ -191,11 +241,24 @@ class Compaction:
         """
         start = encode_main(max(self._previous, 0))
         end = encode_main(self.revision if self._is_resumed else self._previous + 1)
-        for rows in record_pages(self._backend, start, end, self._rows_max):
-            for row in rows:
-                if is_tombstone(row[0]):
-                    self._remove_tombstone(row)
-            yield True
+        stop = end  # the end of the current scan, which is a damaged record once that is known
+        while start < end:
+            try:
+                for rows in record_pages(self._backend, start, stop, self._rows_max):
+                    for record, data in rows:
+                        if is_tombstone(record):
+                            self._remove_tombstone(record, data)
+                        start = max(start, record + AFTER)
+                    yield True
+            except DamagedRecord as error:
+                self._report(Finding(str(error), None, True))
+                if not start <= error.record < stop:
+                    return  # its revision is damaged. The remaining tombstones only take space.
+                stop = error.record
+            else:
+                if stop < end and is_tombstone(stop):
+                    self._remove_tombstone(stop, self._peek(stop) or b"")
+                start, stop = stop + AFTER, end
 
     def _find_survivor(self) -> Iterator[bool]:
         """Determine whether any record up to the compacted revision survives. The hash depends on this."""
@@ -207,15 +270,44 @@ class Compaction:
                     return
             yield True
 
-    def _remove_tombstone(self, row: Row) -> None:
-        record, data = row
-        forget(self._backend, key_of(data), record[:REVISION_BYTES])
+    def _remove_tombstone(self, record: bytes, data: bytes) -> None:
+        forget(self._backend, record_key(data), record[:REVISION_BYTES])
         self._digests.append(record_digest(record, data))
         self._remove(record)
 
     def _remove(self, record: bytes) -> None:
         self._backend.delete(_KEY, record)
         self._metrics.compacted_records += 1
+
+    def _read(self, record: bytes) -> bytes | None:
+        """Return a record that is to be removed, or None if there is none. Report it if it is damaged."""
+        try:
+            data = self._backend.get(_KEY, record)
+        except DamagedRecord as error:
+            self._report(Finding(str(error), None, True))
+            return self._peek(record) or b""
+        self._read_bytes += len(data or b"")
+        return data
+
+    def _peek(self, record: bytes) -> bytes | None:
+        """Return a record without comparing it with its checksum."""
+        data = self._backend.unchecked_record(record)
+        self._read_bytes += len(data or b"")
+        return data
+
+    def _is_damaged(self, record: bytes) -> bool:
+        try:
+            self._backend.get(_KEY, record)
+        except DamagedRecord as error:
+            self._report(Finding(str(error), None, True))
+            return True
+        return False
+
+    def _report(self, finding: Finding) -> None:
+        self._has_hash = False
+        self._hashes.drop_digests(self.revision)
+        if len(self._findings) < FINDINGS_MAX:
+            self._findings.append(finding)
 
 
 class ReadHold:
@@ -245,6 +337,7 @@ class Compactor:
         finished_revision: the revision of the last compaction that has finished removing its records.
         is_pending: whether `step` has work to do.
         hashes: the hashes of recent compactions.
+        findings: the damage that compactions have met. The caller of `step` empties the list.
         pauses: the number of snapshots that are reading the records. `step` does nothing until it is zero.
     """
 
@@ -252,10 +345,11 @@ class Compactor:
         self._backend = backend
         self._metrics = metrics
         self.finished_revision = _stored_revision(backend, FINISHED)
-        self.revision = max(_stored_revision(backend, SCHEDULED), self.finished_revision)
+        self.revision = compacted_revision(backend)
         self._waiting: list[Compaction] = []
         self.hashes = CompactionHashes()
         self._holds: set[ReadHold] = set()
+        self.findings: list[Finding] = []
         self.pauses = 0
         self.is_pending = self.revision > self.finished_revision
         self.restart()  # resume an interrupted compaction
@@ -312,7 +406,15 @@ class Compactor:
 
     def _add(self, revision: int, previous: int, *, is_resumed: bool) -> None:
         self._waiting.append(
-            Compaction(self._backend, revision, previous, self._metrics, self.hashes, is_resumed=is_resumed)
+            Compaction(
+                self._backend,
+                revision,
+                previous,
+                self._metrics,
+                self.hashes,
+                self.findings,
+                is_resumed=is_resumed,
+            )
         )
 
     def _finish(self, compaction: Compaction) -> None:
@@ -321,6 +423,11 @@ class Compactor:
         )
         self.finished_revision = compaction.revision
         self._backend.put(Bucket.META, FINISHED, encode_revision(compaction.revision))
+
+
+def compacted_revision(backend: Layers) -> int:
+    """Return the revision of the latest compaction, finished or not, or -1 if there was none."""
+    return max(_stored_revision(backend, SCHEDULED), _stored_revision(backend, FINISHED))
 
 
 def _pack_sorted(records: list[bytes]) -> bytes:
@@ -333,7 +440,7 @@ def _unpack(run: bytes) -> Iterator[bytes]:
         yield run[start : start + (TOMBSTONE_BYTES if run[start + REVISION_BYTES] else REVISION_BYTES)]
 
 
-def _stored_revision(backend: Backend, name: bytes) -> int:
+def _stored_revision(backend: Layers, name: bytes) -> int:
     data = backend.get(Bucket.META, name)
     if data is None:
         return NOTHING_COMPACTED

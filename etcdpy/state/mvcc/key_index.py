@@ -24,10 +24,13 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final, Protocol
 
+from google.protobuf.message import DecodeError
+
+from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.integers import read_u64
-from etcdpy.proto.wire.key_values import encode_key_value
-from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.proto.wire.key_values import encode_key_value, key_of
+from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 
 # An entry's length identifies its kind. A live entry whose depth differs from its version has DEPTH_BYTES
 # extra bytes that hold the depth.
@@ -124,11 +127,38 @@ def encode_without_value(key: bytes, entry: bytes, with_lease: bool = False) -> 
     return encode_key_value(key, create_revision, main_of(entry), version, b"", lease if with_lease else 0)
 
 
+def is_entry(entry: bytes) -> bool:
+    """Whether a row has the length of an entry. A damaged one may not."""
+    return len(entry) in _ENTRY_BYTES
+
+
+def record_key(data: bytes) -> bytes:
+    """Return the key of a record that may be damaged, or b"" if it has none."""
+    try:
+        return key_of(data)
+    except (IndexError, ValueError):
+        return b""
+
+
+def describes(entry: bytes, record: bytes, data: bytes) -> bool:
+    """Whether an entry has the revisions, the version and the lease of a record. Either may be damaged."""
+    if len(entry) == TOMBSTONE_BYTES:
+        return entry == record
+    if not is_entry(entry) or entry[:REVISION_BYTES] != record:
+        return False
+    try:
+        stored = KeyValue.FromString(data)
+    except DecodeError:
+        return False
+    create_revision, version, lease, _ = decode_live_entry(entry)
+    return bool(
+        stored.create_revision == create_revision and stored.version == version and stored.lease == lease
+    )
+
+
 def forget(backend: Backend, key: bytes, revision: bytes) -> None:
     """Remove a key from the index if its newest revision is the compacted tombstone at `revision`."""
-    newest = backend.get(_INDEX, key)
-    if newest is not None and newest[:REVISION_BYTES] == revision:
-        assert len(newest) == TOMBSTONE_BYTES, f"compaction of the live revision {main_of(revision)} of a key"
+    if backend.get(_INDEX, key) == revision + TOMBSTONE_MARK:
         backend.delete(_INDEX, key)
 
 
@@ -147,6 +177,11 @@ def replaced_record(row: bytes) -> bytes:
     """Given a LINKS row, return the replaced record's key in the KEY bucket."""
     is_tombstone = len(row) == TOMBSTONE_BYTES or len(row) == TOMBSTONE_BYTES + REVISION_BYTES
     return row[: TOMBSTONE_BYTES if is_tombstone else REVISION_BYTES]
+
+
+def split_link(row: bytes) -> tuple[bytes, bytes]:
+    """Given a LINKS row, return the replaced entry and the jump, which is b"" if there is none."""
+    return (row[:-REVISION_BYTES], row[-REVISION_BYTES:]) if len(row) in _WITH_JUMP else (row, b"")
 
 
 def depth_of(rows: Rows, entry: bytes) -> int:
@@ -209,7 +244,8 @@ def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None,
     """Like `entry_before`, but also return the number of links that were read."""
     entry, links = newest, 0
     while entry >= bound:
-        row = rows.get(_LINKS, entry[:REVISION_BYTES])
+        revision = entry[:REVISION_BYTES]
+        row = rows.get(_LINKS, revision)
         links += 1
         if row is None:
             return None, links
@@ -217,6 +253,8 @@ def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None,
         if len(row) in _WITH_JUMP:
             jump = row[-REVISION_BYTES:]
             entry = jump if jump >= bound else row[:-REVISION_BYTES]
+        if entry >= revision:  # otherwise the loop might never end
+            raise BackendCorrupt(f"the link at revision {main_of(revision)} does not lead to an earlier one")
     return entry, links
 
 
