@@ -51,7 +51,7 @@ from etcdpy.server.background.corruption_check import DataInconsistent, check_be
 from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
-from etcdpy.server.errors import PermanentlyRemoved
+from etcdpy.server.errors import PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.exception_handler import ExceptionHandler
 from etcdpy.server.extension import CorruptExtension
 from etcdpy.server.platform import MemberLoop, Platform, ThreadWorker
@@ -63,6 +63,7 @@ from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap
+from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.root_user import create_root_user
 from etcdpy.state.auth import AuthError
@@ -519,11 +520,22 @@ def _exit_status(error: Exception) -> int:
     return EXIT_REMOVED if isinstance(error, PermanentlyRemoved) else EXIT_FAILURE
 
 
+def _may_be_damage(error: Exception) -> bool:
+    """Whether a damaged database could have caused the error that has stopped the member."""
+    if isinstance(error, BackendError):
+        return isinstance(error, BackendCorrupt)
+    return not isinstance(error, PermanentlyRemoved | UnreadableEntry | WalError | OSError | MemoryError)
+
+
 async def _run(config: Config, log: Logger, root_password: str) -> signal.Signals | int:
     loop = asyncio.get_running_loop()
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
+    where = bootstrap.layout(config)
+    crash_note = CrashNote(where.snap_dir)
+    if os.access(where.lock, os.W_OK):  # a directory that is new or belongs to etcd gets no note yet
+        crash_note.arm()
     # The first member of a new cluster waits here for its peers, so a signal must be able to end the wait.
     starting = loop.create_task(start(config, log, root_password=root_password))
     await _first(signalled, starting)
@@ -536,6 +548,10 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     except StartError as error:
         log.error("failed to start etcd", error=error_text(error))
         return _exit_status(error)
+    except Exception as error:
+        crash_note.write(error)
+        raise
+    crash_note.arm()
     faults.member = server.member
     if not server.failed.done():
         process.notify_init(log)
@@ -543,6 +559,8 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     if server.failed.done():
         faults.exit_if_out_of_memory()
         log.warn("server error", error=server.failed.result())
+        if _may_be_damage(server.failed.result()):
+            crash_note.write(server.failed.result())
     if signalled.done():
         log.info("received signal; shutting down", signal=process.SIGNAL_NAMES[signalled.result()])
     identity = {

@@ -126,6 +126,11 @@ class MemberFlags:
         True,
         "Defragment when that frees enough space, and clear this member's NOSPACE alarm once there is space.",
     )
+    scrub_period_s: float = flag(
+        DURATION,
+        24 * 3600.0,
+        "Interval between background searches for damage in the database (0 disables them).",
+    )
     compact_on_quota: bool = flag(
         BOOL, False, "Discard the oldest history when the backend nears its quota, before writes are refused."
     )

@@ -27,9 +27,17 @@ COMPACTION_HOLD_QUOTA_SHARE = 0.8
 
 
 class Compactions:
-    """Removes the records of compacted revisions, up to `--compaction-batch-limit` per step."""
+    """Removes the records of compacted revisions, up to `--compaction-batch-limit` per step.
 
-    def __init__(self, member: Member, volumes: VolumeMonitor, timer: Timer) -> None:
+    Args:
+        rescan: called after a compaction that may have removed damaged records.
+    """
+
+    def __init__(
+        self, member: Member, volumes: VolumeMonitor, timer: Timer, rescan: Callable[[], None]
+    ) -> None:
+        self._rescan = rescan
+        self._has_met_damage = False
         self._member = member
         self._volumes = volumes
         self._timer = timer
@@ -77,12 +85,12 @@ class Compactions:
         config, state, began = member.config, member.state, member.clock()
         if self._started_at is None:
             self._started_at = began
-        if state.store.compactor.pauses:
+        if state.store.compactor.pauses or state.damage.is_halted:
             return False  # the next tick retries
         if state.applier.is_busy or self._waits_for_reads(began):
             return False
         rows_max = min(config.compaction_batch_limit, member.scheduler.rows_max, self._volumes.removals_max)
-        has_more = state.store.compactor.step(rows_max)
+        has_more = self._compact(rows_max)
         took_s = member.clock() - began
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
         if has_more:
@@ -91,6 +99,20 @@ class Compactions:
         else:
             self._finish(self._started_at)
         return False
+
+    def _compact(self, rows_max: int) -> bool:
+        """Run one step, and report the damage that it meets. Return whether work remains."""
+        member, compactor = self._member, self._member.state.store.compactor
+        try:
+            compactor.step(rows_max)
+        except Exception as error:
+            if not member.report_damage(error):
+                raise
+            compactor.pauses += 1  # for good: rows cannot be removed from an unreadable page
+        while compactor.findings:
+            self._has_met_damage = True
+            member.note_damage(compactor.findings.pop(0))
+        return compactor.is_pending
 
     def _end_sleep(self) -> None:
         backend = self._member.state.backend
@@ -110,6 +132,9 @@ class Compactions:
         metrics.compactions_ms.observe(1000 * (now - started_at))
         metrics.compaction_ended_at = now
         self._started_at = None
+        if self._has_met_damage:
+            self._has_met_damage = False
+            self._rescan()
         callbacks, self._callbacks = self._callbacks, []
         for done in callbacks:
             done()

@@ -19,6 +19,7 @@ from etcdpy.server.background.raft_snapshots import RaftSnapshots
 from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.proposals import ignore_result
 from etcdpy.server.repair.repair import Repair
+from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.snapshots.sending import SnapshotTransfers
 from etcdpy.server.space.space import Space
 from etcdpy.server.startup.bootstrap import layout
@@ -67,7 +68,8 @@ class BackgroundTasks:
         self.corruption = CorruptionMonitor(member, peers.calls, self.hashing)
         self.space = Space(member, storage, peers, self.transfers, platform)
         self.publishing = Publishing(member)
-        self.compactions = Compactions(member, self.space.volumes, timer)
+        self.scrubber = Scrubber(member, platform)
+        self.compactions = Compactions(member, self.space.volumes, timer, self.scrubber.restart)
         self.watch_delivery = WatchDelivery(
             member.state.hub, scheduler, member.clock, timer, member.metrics.watching
         )
@@ -132,6 +134,7 @@ class BackgroundTasks:
         self.publishing.forget_attempt()
         self.leader_found()
         self.compactions.resume()
+        self.scrubber.restart()
 
     def _log_compacting(self) -> None:
         if self.observer is not None:

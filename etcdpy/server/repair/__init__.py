@@ -2,6 +2,7 @@
 
     repair      handing over the leadership, choosing a source, and accepting its database
     repair_log  the limit on the rate of repairs
+    scrubber    reading the whole database slowly, to find damage early
     stand_in    the empty database of a member that cannot open its own
 
 What was found is recorded in `server.damage`. The invariants are:

@@ -1,6 +1,7 @@
 """What a member does once, when it starts.
 
 bootstrap           creates or opens the data directory, and recovers the state and the Raft node
+crash_note          makes the start after a crash check the database
 databases           opens the database file, or replaces it with the database from a snapshot
 force_new_cluster   the log entries for `--force-new-cluster`
 root_user           creates the root user of a new cluster

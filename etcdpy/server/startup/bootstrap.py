@@ -99,6 +99,11 @@ class Layout:
         """Path of the backend database file."""
         return self.snap_dir / "db"
 
+    @property
+    def lock(self) -> Path:
+        """Path of the file that a running member locks. etcd does not have it."""
+        return self.data_dir / "member" / "lock"
+
 
 @dataclass(slots=True)
 class MemberParts:
@@ -136,7 +141,7 @@ def lock_data_directory(where: Layout) -> int:
     check_is_usable(where)
     try:
         make_directories(where.snap_dir)
-        descriptor = os.open(where.data_dir / "member" / "lock", os.O_RDWR | os.O_CREAT, 0o600)
+        descriptor = os.open(where.lock, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise DataDirectoryError(f"cannot access data directory: {_go_text(error)}") from error
     try:

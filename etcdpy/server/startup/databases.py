@@ -6,10 +6,15 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
+from etcdpy.server.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
-from etcdpy.storage.backend import Backend
+from etcdpy.server.startup.crash_note import CrashNote
+from etcdpy.state.mvcc.scrub import CrossCheck
+from etcdpy.storage.backend import Backend, BackendError
 from etcdpy.storage.backend.environment import remove_file
+from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.residency import Residency
+from etcdpy.storage.backend.structure import check_structure
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,6 +46,7 @@ class DatabaseFiles:
         self._log = log
         self._is_starting = True
         self._residency = Residency(memory_bytes() // 2, self._handle_lock_error, lock=config.memory_mlock)
+        self._crash_note = CrashNote(path.parent)
         self.received = ReceivedDatabases(path.parent)
 
     @property
@@ -49,6 +55,10 @@ class DatabaseFiles:
 
     def open(self, metrics: BackendMetrics | None = None) -> Backend:
         config = self._config
+        crash = self._crash_note.read() if self._is_starting and not self.is_empty else ""
+        if crash:
+            self._log.warn("checking the whole database, because the last run has crashed", crash=crash)
+            check_structure(self.path)
         backend = Backend.open(
             self.path,
             call_soon=self._call_soon,
@@ -59,8 +69,11 @@ class DatabaseFiles:
         )
         backend.waits_for_room = True  # `VolumeMonitor` limits the wait
         try:
+            if crash:
+                _check_rows(backend)
+                self._crash_note.clear()
             backend.observe_file(self._residency.follow)
-        except OSError:
+        except (OSError, BackendError):
             backend.abandon()
             raise
         if self._is_starting:
@@ -93,6 +106,15 @@ class DatabaseFiles:
 
     def install(self, index: int) -> None:
         self.received.install(index, self.path)
+        self._crash_note.clear()
 
     def clean(self, up_to_index: int | None = None) -> None:
         self.received.clean(up_to_index)
+
+
+def _check_rows(backend: Backend) -> None:
+    """Raise BackendCorrupt for any damage that reads would not notice. A member can run with the rest."""
+    for findings in CrossCheck(backend, backend.explain, ROWS_MAX).steps():
+        for finding in findings:
+            if not finding.is_record:
+                raise damaged(backend.path, finding.reason)

@@ -198,6 +198,10 @@ class MemoryBackend(Tables):
     def keep_spare(self) -> None:
         """Do nothing, because a simulated flush never runs out of space."""
 
+    def check_free_pages(self) -> list[None]:
+        """Return no steps, because a simulated database has no pages."""
+        return []
+
     def set_consistent(self, index: int, term: int) -> None:
         self.consistent_index = index
         self.consistent_term = term

@@ -42,6 +42,7 @@ VALUES = {
     "memory-mlock": "true",
     "quota-backend-bytes": "7",
     "auto-maintenance": "false",
+    "scrub-period": "7h",
     "strict-certificates": "true",
     "compact-on-quota": "true",
     "backend-bbolt-freelist-type": "array",

@@ -1,0 +1,125 @@
+"""Reads the whole database slowly, to find damage before a client needs the data."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.server.damage import FINDINGS_MAX
+from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
+from etcdpy.storage.backend import BackendCorrupt
+from etcdpy.storage.backend.errors import READ_ERRORS
+
+if TYPE_CHECKING:
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Platform
+    from etcdpy.state.mvcc.scrub import Steps
+    from etcdpy.storage.backend import Backend
+
+# The delay of a pass after a start, or after the database was replaced.
+START_DELAY_S: Final = 1.0
+# A step of this many rows takes less than a millisecond, so that it hardly delays requests.
+STEP_ROWS: Final = 64
+# The length of the pause after a step, as a multiple of the step. 49 would be 2 % of a core, but the wakeups
+# take some time too.
+PAUSE_FACTOR: Final = 64
+# A step that takes longer has waited for the disk, or the process was suspended.
+STEP_S_MAX: Final = 0.1
+# While checksums are being added, the pass waits if this many changes are unflushed.
+OPERATIONS_MAX: Final = 10_000
+RETRY_S: Final = 0.1
+
+
+class Scrubber:
+    """Runs a pass after each start, and then one every `--scrub-period`.
+
+    Attributes:
+        ended_at: when the last pass ended, in Unix seconds, or 0 if none has.
+        found: the number of findings of that pass.
+    """
+
+    def __init__(self, member: Member, platform: Platform) -> None:
+        self._member = member
+        self._platform = platform
+        self.ended_at = self.found = 0
+        self._steps: Steps | None = None
+        self._findings: dict[Finding, None] = {}  # an ordered set
+        self._began_at = 0.0
+        self._owed_s = 0.0  # the time spent in steps since the last pause
+        self._has_view = self._adds_sums = False
+        self._generation = 0  # timers cannot be cancelled, so those of an earlier generation do nothing
+        self._job = member.scheduler.job("scrub", self._step, lambda: int(self._steps is not None))
+        self.restart()
+
+    def restart(self, delay_s: float = START_DELAY_S) -> None:
+        """Abandon any pass and begin a new one after a delay. Call this when the database is replaced."""
+        self._abandon()
+        if self._member.config.scrub_period_s > 0:
+            self._platform.loop.call_later(delay_s, partial(self._begin, self._generation))
+
+    def _abandon(self) -> None:
+        if self._steps is not None:
+            self._steps.close()
+        self._steps, self._has_view = None, False
+        self._findings = {}
+        self._generation += 1
+
+    def _begin(self, generation: int) -> None:
+        if generation == self._generation:
+            member, backend = self._member, self._member.state.backend
+            self._began_at = member.clock()
+            self._adds_sums = not backend.has_all_sums and not member.is_short_of_disk
+            self._steps = self._run(backend)
+            self._job.wake()
+
+    def _run(self, backend: Backend) -> Steps:
+        rows_max = min(STEP_ROWS, self._member.scheduler.rows_max)
+        self._has_view = True
+        try:
+            for _ in backend.check_free_pages():
+                yield []
+            with backend.view() as view:
+                yield from check_small_buckets(view, backend.explain, rows_max)
+        except READ_ERRORS as error:
+            cause = backend.explain(error)
+            if isinstance(cause, BackendCorrupt):  # otherwise too many views are open
+                yield [Finding(str(cause))]
+        self._has_view = False
+        yield from CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums).steps()
+
+    def _step(self) -> bool:
+        member, state = self._member, self._member.state
+        if self._steps is None:
+            return False
+        if state.damage.is_halted or state.backend.failure is not None:
+            self._abandon()  # the next database gets a new pass
+            return False
+        may_write = self._adds_sums and not self._has_view
+        if may_write and (state.applier.is_busy or state.backend.pending_operations > OPERATIONS_MAX):
+            self._platform.loop.call_later(RETRY_S, self._job.wake)
+            return False
+        began = member.clock()
+        findings = next(self._steps, None)
+        self._owed_s += min(member.clock() - began, STEP_S_MAX)
+        if findings is None:
+            self._end()
+            return False
+        for finding in findings:
+            if finding not in self._findings and len(self._findings) < FINDINGS_MAX:
+                self._findings[finding] = None
+                member.note_damage(finding)
+        if self._has_view:
+            return True  # the file grows while a view is open, so the pause comes afterwards
+        self._platform.loop.call_later(self._take_pause(), self._job.wake)
+        return False
+
+    def _take_pause(self) -> float:
+        pause_s, self._owed_s = PAUSE_FACTOR * self._owed_s, 0.0
+        return pause_s
+
+    def _end(self) -> None:
+        member = self._member
+        self.ended_at, self.found = self._platform.unix_ns() // 1_000_000_000, len(self._findings)
+        member.state.damage.end_pass(list(self._findings))
+        self.restart(max(self._began_at + member.config.scrub_period_s - member.clock(), self._take_pause()))

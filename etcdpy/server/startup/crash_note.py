@@ -1,0 +1,54 @@
+"""The note that a crashed member leaves for its next start.
+
+LMDB can crash on a damaged page, and would do so again after each restart. A start that finds the note
+therefore checks the whole database first. The note is a file of zero bytes, allocated in advance because a
+signal handler overwrites it and the disk may be full. A power cut or SIGKILL leaves it blank.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+NAME: Final = "crash-note"
+NOTE_BYTES: Final = 4096
+
+
+class CrashNote:
+    """The note in one directory. All methods ignore I/O errors, because a member can run without it."""
+
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / NAME
+        self._descriptor = -1
+
+    def arm(self) -> None:
+        """Make a fatal signal write the stack of the crashed thread to the note. This affects the process."""
+        if self._descriptor < 0:
+            with suppress(OSError):
+                self._descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+                faulthandler.enable(self._descriptor, all_threads=False)
+                if not os.fstat(self._descriptor).st_size:
+                    self._overwrite("")
+
+    def read(self) -> str:
+        """Return the text of the note, or "" if it is blank."""
+        with suppress(OSError), self._path.open("rb") as file:
+            return file.read(NOTE_BYTES).partition(b"\x00")[0].decode(errors="replace").strip()
+        return ""
+
+    def write(self, error: BaseException) -> None:
+        """Record the error that is stopping the member."""
+        self._overwrite(f"{type(error).__name__}: {error}")
+
+    def clear(self) -> None:
+        if self.read():
+            self._overwrite("")
+
+    def _overwrite(self, text: str) -> None:
+        with suppress(OSError), self._path.open("r+b") as file:
+            file.write(text.encode(errors="replace")[:NOTE_BYTES].ljust(NOTE_BYTES, b"\x00"))

@@ -1,0 +1,31 @@
+"""When the scrubber runs, and what it reports."""
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Bucket
+from tests.server.three_members import ThreeMembers
+
+
+def test_damage_is_found_by_the_next_pass() -> None:
+    cluster = ThreeMembers(scrub_period_s=5.0, auto_maintenance=False)
+    leader = cluster.elect()
+    follower = cluster.others(leader)[0]
+    scrubber, state = follower.runtime.background.scrubber, follower.member.state
+    cluster.propose(leader, "put", pb.PutRequest(key=b"key", value=b"precious"))
+    cluster.run_until(lambda: scrubber.ended_at > 0)
+    cluster.run_for(0.5)
+    ended_at, record = scrubber.ended_at, encode_revision(2)
+    data = (state.backend.get(Bucket.KEY, record) or b"").replace(b"precious", b"previous")
+    state.backend.damage(Bucket.KEY, record, data)  # type: ignore[attr-defined]  # a MemoryBackend
+
+    cluster.run_for(1.0)
+    assert (scrubber.ended_at, scrubber.found, state.damage.findings) == (ended_at, 0, [])
+    cluster.run_until(lambda: scrubber.ended_at > ended_at)
+    assert scrubber.found == 1
+    assert [finding.key for finding in state.damage.findings] == [b"key"]
+
+
+def test_period_zero_turns_it_off() -> None:
+    cluster = ThreeMembers(scrub_period_s=0.0)
+    cluster.run_for(2.0)
+    assert [process.runtime.background.scrubber.ended_at for process in cluster.processes] == [0, 0, 0]
