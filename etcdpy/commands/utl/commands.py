@@ -17,6 +17,7 @@ from etcdpy.commands.utl.import_export import export_member, import_member
 from etcdpy.commands.utl.link import link
 from etcdpy.commands.utl.migrate import migrate
 from etcdpy.commands.utl.snapshot import restore, status
+from etcdpy.commands.utl.verify import verify
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -256,6 +257,12 @@ ROOT = Command(
                     "Ignore migration failure and forcefully override storage version. Not recommended.",
                 ),
             ),
+        ),
+        define_command(
+            f"{NAME} verify <data dir>",
+            "Searches the log and the database of a stopped etcdpy member for damage",
+            verify,
+            (Flag("wal-dir", "", "Path to the WAL directory (use the data directory if none given)"),),
         ),
         define_command(f"{NAME} version", f"Prints the version of {NAME}", version),
     ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import CommandError
@@ -35,7 +35,7 @@ def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[None]:
     flags = os.O_RDONLY
     path = layout.backend
     if is_lmdb(path):
-        path, flags = layout.data_dir / "member" / LOCK_FILE_NAME, os.O_RDWR | os.O_CREAT
+        path, flags = layout.lock, os.O_RDWR | os.O_CREAT
     with _locked(path, flags, timeout_s):
         yield
 
@@ -48,6 +48,16 @@ def lock_database(database: Path, timeout_s: float) -> Iterator[None]:
         yield
         return
     with _locked(path, os.O_RDONLY, timeout_s):
+        yield
+
+
+@contextmanager
+def lock_for_reading(layout: Layout, timeout_s: float) -> Iterator[None]:
+    """Lock an etcdpy data directory without creating a file, even if its database is damaged or missing."""
+    with ExitStack() as stack:
+        for path in (layout.lock, layout.backend):
+            if path.is_file():
+                stack.enter_context(_locked(path, os.O_RDONLY, timeout_s))
         yield
 
 

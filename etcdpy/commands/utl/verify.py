@@ -1,0 +1,186 @@
+"""The command `verify`: searches the log and the database of a stopped member for damage, read-only."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.database import require_exists
+from etcdpy.commands.utl.lock import lock_for_reading
+from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.foundation.escaping import printable
+from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.server.snapshots import ReceivedDatabases
+from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.scrub import CrossCheck
+from etcdpy.storage import bolt, wal
+from etcdpy.storage.backend import NAMES, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TAILS_NAME
+from etcdpy.storage.backend.file_check import BadPages
+from etcdpy.storage.backend.layers import Layers
+from etcdpy.storage.backend.read_only import open_tables
+from etcdpy.storage.backend.structure import TableCheck
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.server.startup.bootstrap import Layout
+    from etcdpy.storage.backend import Reader
+
+# The tables that a check of the keys reads, apart from the checksums, which earlier releases do not have.
+NEEDED_TABLES: Final = frozenset(
+    [TAILS_NAME, *(NAMES[bucket] for bucket in (Bucket.KEY, Bucket.META, Bucket.INDEX, Bucket.LINKS))]
+)
+
+
+@dataclass(slots=True)
+class Report:
+    """The result of the command.
+
+    Attributes:
+        findings: an ordered set.
+        records: the number of records that were checked, or None if the file is too damaged for that.
+        applied_index: the last entry that the database includes, if known.
+    """
+
+    findings: dict[Finding, None] = field(default_factory=dict)
+    records: int | None = None
+    has_all_sums: bool = False
+    applied_index: int | None = None
+
+    def add(self, reason: object) -> None:
+        self.findings[Finding(str(reason))] = None
+
+
+def verify(arguments: Sequence[str], options: Options) -> None:
+    """Check a data directory and print the findings. Raises CommandError if there are any."""
+    write_out = options.text("write-out")
+    if write_out not in ("simple", "json"):
+        raise CommandError("verify supports the output formats simple and json", EXIT_BAD_FEATURE)
+    if len(arguments) != 1 or not arguments[0]:
+        raise CommandError("verify requires exactly one argument, the data directory")
+    layout = resolve_layout(arguments[0], options.text("wal-dir"))
+    require_exists(Path(arguments[0]))
+    if not layout.snap_dir.is_dir():
+        raise CommandError(f"{layout.data_dir} is not a data directory: it has no member/snap")
+    if _is_bbolt(layout.backend):
+        raise CommandError(f"{layout.data_dir} is a data directory of etcd, whose database has no checksums")
+    report = Report()
+    with lock_for_reading(layout, options.seconds("timeout")):
+        _check_database(layout.backend, report)
+        _check_log(layout, report)
+    sys.stdout.write(_as_json(report) if write_out == "json" else _as_text(report))
+    if report.findings:
+        raise CommandError(f"{layout.data_dir} is damaged")
+
+
+def _is_bbolt(path: Path) -> bool:
+    try:
+        with path.open("rb") as file, bolt.BoltFile.map(file.fileno(), str(path)):
+            return True
+    except (FileNotFoundError, bolt.BoltError):
+        return False
+
+
+def _check_database(path: Path, report: Report) -> None:
+    if not path.exists():
+        report.add(f"{path} is missing")
+        return
+    with path.open("rb") as file:
+        try:
+            names = _check_pages(file.fileno(), path.stat().st_size, report)
+            if names >= NEEDED_TABLES:
+                with open_tables(path, file.fileno(), names, report.add) as view:
+                    _check_keys(view, report)
+        except BadPages as error:
+            report.add(f"{path}: {error}")
+
+
+def _check_pages(descriptor: int, size_bytes: int, report: Report) -> set[bytes]:
+    """Check the structure of the file, and return the names of the intact tables. Raises BadPages."""
+    intact = set()
+    with (
+        Progress("Checking pages", size_bytes) as progress,
+        TableCheck(descriptor, progress.advance) as check,
+    ):
+        for name in sorted(NEEDED_TABLES - check.tables.keys()):
+            report.add(f"table {name.decode()} is missing")
+        for name in check.tables:
+            try:
+                check.check_table(name)
+                intact.add(name)
+            except BadPages as error:
+                report.add(error)
+        try:
+            check.check_rest()
+        except BadPages as error:
+            report.add(f"the database: {error}")
+    return intact
+
+
+def _check_keys(view: Reader, report: Report) -> None:
+    check = CrossCheck(Layers(view), lambda _error: None, ROWS_MAX)
+    rows = sum(view.entries(bucket) for bucket in (Bucket.KEY, Bucket.INDEX, Bucket.LINKS))
+    with Progress("Checking keys", rows, in_bytes=False) as progress:
+        for findings in check.steps():
+            report.findings.update(dict.fromkeys(findings))
+            progress.advance_to(check.rows)
+    report.records, report.has_all_sums = view.entries(Bucket.KEY), view.has_all_sums
+    report.applied_index = int.from_bytes(view.get(Bucket.META, CONSISTENT_INDEX) or b"", "big")
+
+
+def _check_log(layout: Layout, report: Report) -> None:
+    """Read the log as a start does, and check that it continues the database."""
+    try:
+        with Progress("Checking the log", in_bytes=False):
+            member = read_member(layout)
+    except (CommandError, wal.WalError, DecodeError) as error:
+        report.add(error)
+        return
+    index, snapshot_index = report.applied_index, member.snapshot_index
+    received = ReceivedDatabases(layout.snap_dir).path(snapshot_index)  # a start would install it
+    if index is not None and index < snapshot_index and not received.exists():
+        report.add(f"the database is at index {index}, before the raft snapshot at {snapshot_index}")
+
+
+def _as_text(report: Report) -> str:
+    lines = [
+        finding.reason if finding.key is None else f"key {_key_text(finding.key)}: {finding.reason}"
+        for finding in _distinct(report)
+    ]
+    if report.records is None:
+        lines.append("The keys were not checked.")
+    else:
+        lines.append(f"Checked {report.records} records. Findings: {len(lines)}.")
+        if not report.has_all_sums:
+            lines.append("Some records may have no checksum, so a changed value may have gone unnoticed.")
+    return "".join(f"{printable(line)}\n" for line in lines)
+
+
+def _as_json(report: Report) -> str:
+    findings = [
+        {"reason": reason} if key is None else {"reason": reason, "key": base64.b64encode(key).decode()}
+        for reason, key, _ in _distinct(report)
+    ]
+    fields = {"findings": findings, "records": report.records, "hasAllChecksums": report.has_all_sums}
+    return json.dumps(fields, separators=(",", ":")) + "\n"
+
+
+def _distinct(report: Report) -> list[Finding]:
+    """Return the findings, except those that another one repeats with the key."""
+    named = {finding.reason for finding in report.findings if finding.key is not None}
+    return [finding for finding in report.findings if finding.key is not None or finding.reason not in named]
+
+
+def _key_text(key: bytes) -> str:
+    return f'"{key.decode(errors="backslashreplace")}"'
