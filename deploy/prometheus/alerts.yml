@@ -150,6 +150,38 @@ groups:
         The cluster refuses writes. Remove the cause, then run `etcdctl alarm disarm`.
 
   # Only members with --backup-url have these metrics.
+  - alert: EtcdDatabaseDamaged
+    expr: etcdpy_db_damaged > 0
+    for: 5m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcddatabasedamaged
+      description: >-
+        The database of {{ $labels.instance }} is damaged, and has not been repaired.
+        `etcdpyctl doctor` says why.
+
+  - alert: EtcdDatabaseRepaired
+    expr: etcdpy_db_recent_repairs > 0
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcddatabaserepaired
+      description: >-
+        {{ $labels.instance }} has replaced a damaged database within the last day. Its disk or memory may be failing.
+
+  - alert: EtcdScrubOverdue
+    expr: >-
+      time() - (etcdpy_scrub_last_pass_timestamp_seconds > 0 or process_start_time_seconds)
+      > (etcdpy_scrub_period_seconds > 0) + 2 * 86400
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdscruboverdue
+      description: >-
+        {{ $labels.instance }} has not finished checking its database for {{ $value | humanizeDuration }}.
+
   - alert: EtcdBackupLags
     expr: min by (job) (etcdpy_backup_unarchived_age_seconds) > 60
     for: 2m

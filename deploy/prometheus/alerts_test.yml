@@ -24,6 +24,14 @@ tests:
   - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="+Inf"}', values: 0+600x60}
   # A long compaction that makes progress.
   - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="compaction"}', values: 900000-10000x60}
+  # Damage that was compacted away in time. The first pass has not ended on a, and the scrubber is off on b.
+  - {series: 'etcdpy_db_damaged{job="etcd", instance="a"}', values: 0x30 1x2 0x26}
+  - {series: 'etcdpy_db_recent_repairs{job="etcd", instance="a"}', values: 0x60}
+  - {series: 'etcdpy_scrub_last_pass_timestamp_seconds{job="etcd", instance="a"}', values: 0x60}
+  - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="a"}', values: 86400x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="a"}', values: -200000x60}
+  - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="b"}', values: 0x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="b"}', values: -300000x60}
   # Pruning has met an outage of the store.
   - {series: 'etcdpy_backup_pruning_failures{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_backup_damaged{job="etcd", instance="a"}', values: 0x60}
@@ -74,6 +82,11 @@ tests:
   - {series: 'etcdpy_backup_damaged{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_backup_last_damage_timestamp_seconds{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_backup_protection_lost{job="etcd", instance="a", flag="backup-url"}', values: 1x60}
+  - {series: 'etcdpy_db_damaged{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_db_recent_repairs{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_scrub_last_pass_timestamp_seconds{job="etcd", instance="a"}', values: 0x60}
+  - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="a"}', values: 86400x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="a"}', values: -300000x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 86400x70}
@@ -90,6 +103,8 @@ tests:
     - {labels: '{alertname="EtcdBackupNotPruned"}', value: 1}
     - {labels: '{alertname="EtcdBackupProtectionLost"}', value: 1}
     - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
+    - {labels: '{alertname="EtcdDatabaseDamaged"}', value: 1}
+    - {labels: '{alertname="EtcdDatabaseRepaired"}', value: 1}
     - {labels: '{alertname="EtcdEventLoopDelayed"}', value: 1}
     - {labels: '{alertname="EtcdFewFileDescriptors"}', value: 1}
     - {labels: '{alertname="EtcdLeaderChangesOften"}', value: 1}
@@ -98,6 +113,7 @@ tests:
     - {labels: '{alertname="EtcdProposalsFail"}', value: 1}
     - {labels: '{alertname="EtcdQuorumLost"}', value: 1}
     - {labels: '{alertname="EtcdQuotaNearlyFull"}', value: 1}
+    - {labels: '{alertname="EtcdScrubOverdue"}', value: 1}
     - {labels: '{alertname="EtcdSlowCommit"}', value: 1}
     - {labels: '{alertname="EtcdSlowFsync"}', value: 1}
     - {labels: '{alertname="EtcdSlowPeer"}', value: 1}

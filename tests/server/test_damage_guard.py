@@ -10,6 +10,8 @@ from grpc import StatusCode, aio
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import Code
+from etcdpy.foundation.metrics import exposition
+from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.errors import UnreadableResponse
@@ -83,7 +85,7 @@ async def received(stream):
 @asynccontextmanager
 async def damaged(directory, size=1):
     """Yield a scene in which the record of b is damaged, and nothing has noticed. No repair is made."""
-    async with cluster(directory, size, auto_maintenance=False) as servers:
+    async with cluster(directory, size, auto_maintenance=False, scrub_period_s=0) as servers:
         server = next((one for one in servers if one is not leader_of(servers)), servers[0])
         async with aio.insecure_channel(address(server)) as channel:
             scene = Scene(channel, server)
@@ -119,11 +121,11 @@ async def test_the_last_copy_fails_only_the_reads_that_need_the_damaged_record(t
         assert (await scene.keys(key=b"c"), await scene.keys(keys_only=True, **ALL)) == (b"c", b"abc")
         assert await scene.readiness() == {True}
 
-        compactor = scene.member.state.store.compactor
-        assert not compactor.pauses
-        assert not compactor._holds
+        # No failed read holds back the compaction, which removes the record.
         await scene.put(b"b")
+        await scene.call(KV + "Compact", pb.CompactionRequest(revision=5, physical=True).SerializeToString())
         assert await scene.keys(**ALL) == b"abc"
+        assert await scene.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
 
 
 @run_async
@@ -235,6 +237,11 @@ async def test_a_member_with_healthy_peers_sends_its_clients_away(tmp_path):
             members = await scene.call("/etcdserverpb.Cluster/MemberList")
             assert len(pb.MemberListResponse.FromString(members).members) == 3
             scene.member.halt()
+
+        await wait_until(lambda: scene.server._runtime.background.repair.obstacle)
+        integrity = parse_metrics(exposition(scene.server._metric_families())).integrity
+        assert (integrity.is_damaged, integrity.is_halted, integrity.is_last_copy) == (True, True, False)
+        assert "--auto-maintenance is off" in integrity.obstacle
 
         # A peer's corruption check gets no hash, even of revisions that are intact.
         errors = []

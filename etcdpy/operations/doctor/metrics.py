@@ -8,10 +8,10 @@ import re
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.observations import Backup, Durations, Metrics, Volume
+from etcdpy.operations.doctor.observations import Backup, Durations, Integrity, Metrics, Volume
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     Series = list[tuple[dict[str, str], float]]
 
@@ -107,6 +107,20 @@ def parse_metrics(text: str) -> Metrics:
             one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
         ),
         backup=backup if series[_UNARCHIVED_AGE] else None,
+        integrity=_integrity(value, labels_of("etcdpy_db_repair_obstacle_info").get("reason", "")),
+    )
+
+
+def _integrity(value: Callable[[str], float], obstacle: str) -> Integrity:
+    return Integrity(
+        is_damaged=value("etcdpy_db_damaged") > 0,
+        is_halted=value("etcdpy_db_halted") > 0,
+        is_last_copy=value("etcdpy_db_last_copy") > 0,
+        obstacle=obstacle,
+        repairs=int(value("etcdpy_db_recent_repairs")),
+        scrubbed_at=value("etcdpy_scrub_last_pass_timestamp_seconds"),
+        scrub_findings=int(value("etcdpy_scrub_findings")),
+        scrub_period_s=value("etcdpy_scrub_period_seconds"),
     )
 
 

@@ -70,6 +70,26 @@ class Volume:
     available_bytes: int
 
 
+@dataclass(frozen=True, slots=True)
+class Integrity:
+    """What a member reports about damage in its database (see `server.repair`).
+
+    Attributes:
+        obstacle: why the damage is not being repaired, and what the operator can do.
+        repairs: the number of repairs within the last day.
+        scrubbed_at: when the scrubber's last pass ended, or 0 if none has.
+    """
+
+    is_damaged: bool = False
+    is_halted: bool = False
+    is_last_copy: bool = False
+    obstacle: str = ""
+    repairs: int = 0
+    scrubbed_at: float = 0.0
+    scrub_findings: int = 0
+    scrub_period_s: float = 0.0
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metrics:
     """The metrics that the rules use. Counters and histograms cover the time since the member started.
@@ -108,6 +128,7 @@ class Metrics:
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()
     slowed_clients: int = 0
+    integrity: Integrity = Integrity()
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,6 +109,14 @@ GAUGES = {
     "etcdpy_db_file_size_bytes": (
         "Size of the database file, including the tables that do not count towards the quota."
     ),
+    "etcdpy_db_damaged": "1 while the database is known to be damaged.",
+    "etcdpy_db_halted": "1 while damage keeps this member from applying entries.",
+    "etcdpy_db_last_copy": "1 while the database is damaged and no healthy member is reachable.",
+    "etcdpy_db_recent_repairs": "Number of repairs of the database within the last day.",
+    "etcdpy_db_repair_obstacle_info": "Always 1, labeled with why the damage is not being repaired.",
+    "etcdpy_scrub_findings": "Number of findings of the scrubber's last pass.",
+    "etcdpy_scrub_last_pass_timestamp_seconds": "When the scrubber's last pass ended; 0 if none has.",
+    "etcdpy_scrub_period_seconds": "The value of --scrub-period.",
     "etcdpy_flags_info": "Always 1. The labels hold the flags that `etcdpyctl doctor` checks.",
     "etcdpy_history_info": "Always 1, labeled with the history ID. Absent if there is none.",
     "etcdpy_history_mismatch": "1 for each peer that is refused because of its history id.",

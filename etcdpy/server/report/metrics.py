@@ -47,6 +47,7 @@ def member_families(
     yield from _watching(member)
     yield from _leases(member)
     yield from _backend(member)
+    yield from _damage(member, background)
     yield from _space(background.space)
     yield from _log(member, storage)
     yield single("etcdpy_log_lines_dropped_total", dropped_lines())
@@ -270,6 +271,19 @@ def _backend(member: Member) -> Iterator[Family]:
     yield single("etcdpy_db_file_size_bytes", backend.size_bytes)
     yield single("etcd_mvcc_db_open_read_transactions", backend.open_readers)
     yield single("etcd_server_quota_backend_bytes", member.state.quota.limit_bytes)
+
+
+def _damage(member: Member, background: BackgroundTasks) -> Iterator[Family]:
+    damage, repair, scrubber = member.state.damage, background.repair, background.scrubber
+    yield single("etcdpy_db_damaged", int(damage.is_found))
+    yield single("etcdpy_db_halted", int(damage.is_halted))
+    yield single("etcdpy_db_last_copy", int(damage.is_last_copy))
+    yield single("etcdpy_db_recent_repairs", repair.repairs)
+    if repair.obstacle:
+        yield _labelled("etcdpy_db_repair_obstacle_info", reason=repair.obstacle)
+    yield single("etcdpy_scrub_findings", scrubber.found)
+    yield single("etcdpy_scrub_last_pass_timestamp_seconds", scrubber.ended_at)
+    yield single("etcdpy_scrub_period_seconds", member.config.scrub_period_s)
 
 
 def _space(space: Space) -> Iterator[Family]:

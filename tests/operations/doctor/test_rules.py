@@ -19,6 +19,7 @@ from etcdpy.operations.doctor.observations import (
     Contact,
     Durations,
     Hash,
+    Integrity,
     Metrics,
     Observations,
     PeerAnswer,
@@ -119,6 +120,29 @@ def volume(available, size=1000 * MB):
 
 def trips(*seconds, **flags):
     return {"metrics": {"round_trips": {1: durations(*seconds), 2: durations(0.001, 0.001)}, "flags": flags}}
+
+
+def checked(**fields):
+    return {"metrics": {"integrity": Integrity(**{"scrub_period_s": DAY, "scrubbed_at": NOW - 60} | fields)}}
+
+
+def test_damage_is_reported_with_its_remedy_instead_of_its_symptoms():
+    halted = {"is_damaged": True, "is_halted": True}
+    third = member(3, contact={"read_s": math.inf}, **checked(**halted, obstacle="it is off: restart"))
+    (finding,) = report(member(1), member(2), third).findings
+    assert (finding.code, finding.level) == ("damaged-database", Severity.WARNING)
+    assert "because it is off: restart." in finding.remedy
+    found = report(member(1, contact={"read_s": math.inf}, **checked(**halted, is_last_copy=True)))
+    assert [(one.code, one.level) for one in found.findings] == [("damaged-database", Severity.FAILING)]
+
+
+def test_repairs_and_the_last_pass_of_the_scrubber_are_reported():
+    assert codes(member(1, **checked(repairs=2))) == "repaired-database"
+    assert codes(member(1, **checked(scrubbed_at=NOW - 3 * DAY - 1))) == "scrub-overdue"
+    assert codes(member(1, **checked(scrubbed_at=NOW - 3 * DAY - 1, scrub_period_s=0))) == ""
+    assert codes(member(1, **checked(scrubbed_at=0))) == ""
+    (note,) = report(member(1, **checked()), member(2, **checked(scrub_findings=2)), member(3)).notes
+    assert note.endswith("m1 1m0s ago, no findings; m2 1m0s ago, 2 findings.")
 
 
 def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():

@@ -11,6 +11,7 @@ from etcdpy.operations.doctor.report import Finding, MemberRow, Report, Severity
 from etcdpy.operations.doctor.rules import (
     availability,
     backup,
+    damage,
     data,
     identity,
     members,
@@ -32,6 +33,7 @@ RULES: Final = (
     identity.check_histories,
     identity.check_leaders,
     identity.check_identities,
+    damage.check_damage,
     availability.check_quorum,
     data.check_alarms,
     data.check_hashes,
@@ -67,6 +69,7 @@ _FAILING_TITLES: Final = {
     "duplicate-member": "A member runs twice",
     "alarm-nospace": "The cluster has an alarm",
     "alarm-corrupt": "The cluster has an alarm",
+    "damaged-database": "A database is damaged, and no healthy member is reachable",
     "different-data": "The members have different data",
     "certificate-expired": "A certificate has expired",
 }
@@ -84,7 +87,7 @@ def judge(seen: Observations) -> Report:
         summary=_summary(seen, quorum, is_failing=level is Severity.FAILING),
         failures_survived=quorum.survives,
         endpoints=_working_endpoints(seen),
-        notes=tuple(backup.describe_backup(seen)),
+        notes=(*backup.describe_backup(seen), *damage.describe_scrubs(seen)),
         unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),
         findings=tuple(findings),

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
+from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
 
@@ -35,7 +36,8 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
     if seen.member_list_problem:
         yield Unchecked("the other members", f"there is no list of members: {seen.member_list_problem}")
     if quorum.is_confirmed is False:
-        yield _without_quorum(quorum.spare, seen)
+        if not (seen.members and all(map(is_halted, seen.members))):  # else the damage is the only cause
+            yield _without_quorum(quorum.spare, seen)
     elif (quorum.is_confirmed is None or seen.member_list_problem) and seen.login_failure is None:
         yield Finding(
             Severity.WARNING if any(contact.status for contact in seen.endpoints) else Severity.FAILING,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
+from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, entries_behind, find_quorum, state_of
@@ -37,8 +38,8 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
     refused = refused_members(seen)
     for member in seen.members:
         state, contact = state_of(member, seen), member.contact
-        if member.id in refused or state is MemberState.STRAY:
-            continue  # the rules in `identity` report this member
+        if member.id in refused or state is MemberState.STRAY or is_halted(member):
+            continue  # the rules in `identity` or `damage` report this member
         if state is MemberState.WAITING:
             yield _waiting(member, seen)
         elif contact is None:
