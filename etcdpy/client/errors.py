@@ -94,7 +94,7 @@ class Unavailable(EtcdError):
 
 
 class DataLoss(EtcdError):
-    """DATA_LOSS: the members have different data, or a snapshot is damaged."""
+    """DATA_LOSS: the members have different data, or a snapshot or the last copy of a record is damaged."""
 
 
 class NotSent(Unavailable):

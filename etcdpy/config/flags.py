@@ -124,7 +124,8 @@ class MemberFlags:
     auto_maintenance: bool = flag(
         BOOL,
         True,
-        "Defragment when that frees enough space, and clear this member's NOSPACE alarm once there is space.",
+        "Defragment when that frees enough space, clear this member's NOSPACE alarm once there is space, "
+        "and repair a damaged database from a healthy member.",
     )
     scrub_period_s: float = flag(
         DURATION,
