@@ -30,9 +30,15 @@ class RequestTimes:
             partial(Histogram, REQUEST_BOUNDS)
         )
         self._started_at: defaultdict[str, list[float]] = defaultdict(list)
+        self._succeeded: dict[str, Histogram] = {}  # the same histograms, found without building a tuple
 
     def observe(self, kind: str, seconds: float, *, success: bool = True) -> None:
-        self.histograms[kind, success].observe(seconds)
+        histogram = self._succeeded.get(kind) if success else None
+        if histogram is None:
+            histogram = self.histograms[kind, success]
+            if success:
+                self._succeeded[kind] = histogram
+        histogram.observe(seconds)
 
     def answered(self, kind: str, started_at: float) -> None:
         """Queue a finished proposal for `batch_ended`, which reads the clock once for the whole batch."""
