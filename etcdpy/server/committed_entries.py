@@ -19,7 +19,7 @@ from etcdpy.server import member_log
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.errors import NoSpace, PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.errors import Damaged, NoSpace, PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.proposals import Result
 from etcdpy.server.scheduler import SLICE_S
 from etcdpy.state.cluster.member import MalformedMember
@@ -114,6 +114,8 @@ class CommittedEntries:
             return False
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
+        if self._member.state.damage.is_halted and self._background.repair.obstacle:
+            self._skip_to_configuration()
         self._on_step()
         return has_more
 
@@ -122,9 +124,8 @@ class CommittedEntries:
         member, waiting = self._member, self.waiting
         if self._awaits_flush or member.state.lessor.is_loading:
             return False
-        if member.state.damage.is_found and (
-            member.state.damage.is_halted or self._background.repair.is_pulling
-        ):
+        damage = member.state.damage
+        if damage.is_found and (damage.is_halted or self._background.repair.is_pulling):
             return False
         started_at, first_index = member.clock(), member.applied_index
         try:
@@ -146,6 +147,23 @@ class CommittedEntries:
             self._background.watch_delivery.deliver()
         self._record(started_at, member.applied_index - first_index)
         return bool(waiting) and not self._awaits_flush
+
+    def _skip_to_configuration(self) -> None:
+        """Let a halted member campaign, which Raft forbids while a configuration change is unapplied.
+
+        The member may have the only complete log. Skipping the other entries is safe, because a halted
+        state is never flushed or served, and only a database that contains them can replace it.
+        """
+        member = self._member
+        changes = [entry for entry in self.waiting if entry.type]
+        if not changes:
+            return
+        member.reads.fail(Damaged())
+        for entry in changes:
+            self._apply_conf_change(entry, entry.index <= self._covered_index)
+        while member.applied_index < changes[-1].index:
+            entry = self.waiting.popleft()
+            member.applied_index, member.applied_term = entry.index, entry.term
 
     def _record(self, started_at: float, entries: int) -> None:
         member = self._member

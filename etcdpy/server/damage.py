@@ -17,12 +17,17 @@ REPAIR_CONTEXT: Final = b"repair"
 
 
 class Health(IntEnum):
-    """The state of a member's database, best first. UNKNOWN is that of etcd and of earlier releases."""
+    """The state of a member's database, best first.
+
+    UNKNOWN is that of etcd and of earlier releases. BEHIND is a healthy database that lacks entries which the
+    asking member had applied before it found its damage, such as that of a new learner.
+    """
 
     HEALTHY = 0
     UNKNOWN = 1
     DAMAGED = 2
     HALTED = 3
+    BEHIND = 4
 
 
 class Damage:

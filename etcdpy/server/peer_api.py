@@ -19,7 +19,7 @@ from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Message as RaftMessage
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
-from etcdpy.server.damage import REPAIR_CONTEXT
+from etcdpy.server.damage import REPAIR_CONTEXT, Health
 from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.membership_changes import NOT_READY
 from etcdpy.server.report.status import versions_json
@@ -64,7 +64,8 @@ class PeerApi:
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
         self.history = member.history
-        self._repairing: set[int] = set()  # the members to which a database is being sent for a repair
+        # By member: True while a database is being sent for its repair, and False after that has failed.
+        self._is_repairing: dict[int, bool] = {}
 
     # Raft.
 
@@ -91,7 +92,8 @@ class PeerApi:
         """Report to Raft whether a snapshot has reached a member."""
         member, transfers = self.member, self._runtime.background.transfers
         transfers.running -= 1
-        self._repairing.discard(member_id)
+        if self._is_repairing.pop(member_id, False) and not ok:
+            self._is_repairing[member_id] = False
         if ok:
             transfers.sent_at = member.clock()
             # After installing a snapshot that covers more than 5000 entries, an etcd member rejects all
@@ -119,16 +121,25 @@ class PeerApi:
             and (message.context != REPAIR_CONTEXT or (repair.is_pulling and repair.received is None))
         )
 
-    def repair_message(self, member_id: int, index: int) -> RaftMessage | None:
-        """Handle POST /etcdpy/repair. Return the snapshot message to send, or None if none is due."""
-        member = self.member
-        if member_id in self._repairing or member.state.damage.is_found or member.applied_index < index:
-            return None
-        self._repairing.add(member_id)
+    def health(self, index: int) -> Health:
+        """Handle GET /etcdpy/damage, from a member that needs the entries up to `index`."""
+        health = self.member.state.damage.health
+        return Health.BEHIND if health is Health.HEALTHY and self.member.applied_index < index else health
+
+    def send_database(self, member_id: int, index: int, send: Callable[[RaftMessage], None]) -> bool:
+        """Handle POST /etcdpy/repair. Return whether a database is being sent to that member.
+
+        After a failed transfer the next request is refused, so that the member tries another source.
+        """
+        if member_id in self._is_repairing:
+            return self._is_repairing[member_id] or self._is_repairing.pop(member_id)
+        if self.health(index) is not Health.HEALTHY or member_id not in self.member.state.membership:
+            return False
+        self._is_repairing[member_id] = True
         # No leader has this term, so Raft would ignore the message if a downgraded member passed it on.
-        return RaftMessage(
-            MessageType.SNAP, to=member_id, from_=self.member_id, term=BOOTSTRAP_TERM, context=REPAIR_CONTEXT
-        )
+        kind, term = MessageType.SNAP, BOOTSTRAP_TERM
+        send(RaftMessage(kind, to=member_id, from_=self.member_id, term=term, context=REPAIR_CONTEXT))
+        return True
 
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member has been permanently removed from the cluster."""

@@ -75,11 +75,14 @@ class PeerRequests(Protocol):
             needs_size: whether to fall back to `/metrics` for peers that do not serve reports.
         """
 
-    def fetch_health(self, done: Callable[[Mapping[int, Health | None]], None]) -> None:
-        """Call `done` with the state of each peer's database, or None for a peer that did not respond."""
+    def fetch_health(self, index: int, done: Callable[[Mapping[int, Health | None]], None]) -> None:
+        """Call `done` with the state of each peer's database, or None for a peer that did not respond.
 
-    def request_database(self, member_id: int, index: int) -> None:
-        """Ask a peer to upload its database for a repair, if it has applied the entries up to `index`."""
+        A healthy peer that has not applied the entry at `index` is BEHIND.
+        """
+
+    def request_database(self, member_id: int, index: int, refused: Callable[[], None]) -> None:
+        """Ask a peer to upload its database as of `index` or later. Call `refused` if it cannot."""
 
 
 class Peers(Protocol):

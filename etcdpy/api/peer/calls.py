@@ -129,28 +129,39 @@ class PeerCalls(LeaderRequests):
         """Request /etcdpy/space from each peer. With `needs_size`, fall back to /metrics for the size."""
         self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
-    def fetch_health(self, done: Callable[[Mapping[int, Health | None]], None]) -> None:
+    def fetch_health(self, index: int, done: Callable[[Mapping[int, Health | None]], None]) -> None:
         """Request /etcdpy/damage from each peer."""
-        ask = partial(
-            self._client.request, "GET", path=DAMAGE_PATH, headers=self._headers, seconds=REPAIR_TIMEOUT_S
-        )
+        ask = self._repair_request("GET", DAMAGE_PATH, index)
         self._spawn(
             self._collect(lambda peer: try_urls(self._client, peer.peer_urls, ask, _parse_health), done)
         )
 
-    def request_database(self, member_id: int, index: int) -> None:
+    def request_database(self, member_id: int, index: int, refused: Callable[[], None]) -> None:
         """Post to /etcdpy/repair. The caller repeats the request until the database arrives."""
-        source = self._member.state.membership.get(member_id)
-        ask = partial(
+        source, ask = (
+            self._member.state.membership.get(member_id),
+            self._repair_request("POST", REPAIR_PATH, index),
+        )
+
+        async def request(urls: tuple[str, ...]) -> None:
+            if await try_urls(self._client, urls, ask, lambda status, _: status) not in (204, None):
+                self._member.run(refused)
+
+        if source is not None:
+            self._spawn(request(source.peer_urls))
+
+    def _repair_request(
+        self, method: str, path: str, index: int
+    ) -> Callable[[str], Awaitable[ClientResponse]]:
+        body = f"{self._member.member_id} {index}".encode()
+        return partial(
             self._client.request,
-            "POST",
-            path=REPAIR_PATH,
-            body=f"{self._member.member_id} {index}".encode(),
+            method,
+            path=path,
+            body=body,
             headers=self._headers,
             seconds=REPAIR_TIMEOUT_S,
         )
-        if source is not None:
-            self._spawn(try_urls(self._client, source.peer_urls, ask, lambda status, _: status))
 
     async def _collect(
         self,

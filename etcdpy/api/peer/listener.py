@@ -240,23 +240,25 @@ class PeerListener:
         self._check_cluster(request)
         return Response(200, self._local_member.space_json(), JSON)
 
-    async def _damage(self, request: Request) -> Response | None:
-        self._check_cluster(request)
-        return Response(200, self._local_member.member.state.damage.health.name)
-
-    async def _repair(self, request: Request) -> Response | None:
-        """Upload the database to the member's own URL, so that the caller of this route never gets data."""
+    async def _member_and_index(self, request: Request) -> tuple[int, int]:
+        """Return the body of a damaged member's request: its id, and the index that it needs."""
         self._check_cluster(request)
         try:
             member_id, index = map(int, (await request.body.read(SMALL_BODY_BYTES_MAX)).split())
         except ValueError as error:
             raise Refused(400, "error unmarshalling request") from error
+        return member_id, index
+
+    async def _damage(self, request: Request) -> Response | None:
+        _, index = await self._member_and_index(request)
+        return Response(200, self._local_member.health(index).name)
+
+    async def _repair(self, request: Request) -> Response | None:
+        """Upload the database to the member's own URL, so that the caller of this route never gets data."""
+        member_id, index = await self._member_and_index(request)
         remote = self._transport.find(member_id)
-        if remote is None or member_id not in self._local_member.member.state.membership:
-            raise Refused(404, "error sender not found")
-        message = self._local_member.repair_message(member_id, index)
-        if message is not None:
-            remote.send(message)
+        if remote is None or not self._local_member.send_database(member_id, index, remote.send):
+            raise Refused(409, "cannot send the database")
         return Response(204)
 
     async def _hash_kv(self, request: Request) -> Response | None:

@@ -125,7 +125,7 @@ class BackgroundTasks:
             self.call_later(0, self._publish_soon)
 
     def _publish_soon(self) -> None:
-        if not self._member.is_stopped:
+        if not self._member.is_stopped and not self._member.state.damage.is_halted:
             self.publishing.maybe_publish()
             self._versions.tick(self._member.clock())
 

@@ -8,6 +8,6 @@
 What was found is recorded in `server.damage`. The invariants are:
 
 - Only the database is replaced. The member keeps its log, its vote and its id, and goes on voting.
-- An entry that needs damaged data is never skipped or failed. It waits for the repair.
+- An entry that needs damaged data is never failed. It waits for the repair.
 - Nothing is replaced unless a healthy member has sent a complete database that matches this member's log.
 """

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S = 0.5
 # How long a received database waits for this member's log to reach it.
 LOG_WAIT_S = 30.0
+# How long clients are sent away while the only healthy members are behind. Usually they catch up at once.
+CATCH_UP_S = 5.0
 REPLACE = "remove this member from the cluster, and add it again with an empty data directory"
 RESTORE = "delete or overwrite the damaged keys and compact, or restore from a snapshot or a backup"
 
@@ -54,6 +56,8 @@ class Repair:
         self.is_pulling = self._is_polling = self._was_short_of_disk = False
         self.received: Snapshot | None = None
         self._source = 0
+        self._failed_sources: list[int] = []  # the latest is last
+        self._found: tuple[float, int] | None = None  # the time and the applied index when damage was found
         self._poll_at = self._received_at = 0.0
 
     @property
@@ -68,7 +72,7 @@ class Repair:
             self._databases.drop_damaged()
         self._was_short_of_disk = member.is_short_of_disk
         if not member.state.damage.is_found:
-            self.obstacle = ""
+            self.obstacle, self._found = "", None
             self._stop_pulling()
         elif not self._has_log():  # what this member acknowledges would be lost at its next start
             member.fail("cannot repair the database", wal.WalError("the log was removed too"))
@@ -76,22 +80,26 @@ class Repair:
             self._maybe_install(self.received, now)
         elif now >= self._poll_at and not self._is_polling:
             self._is_polling = True
-            self._calls.fetch_health(self._polled)
+            self._found = self._found or (now, self._oldest_index())
+            self._calls.fetch_health(self._found[1], self._polled)
 
     def _polled(self, reports: Mapping[int, Health | None]) -> None:
         member, damage = self._member, self._member.state.damage
         self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
-        if member.is_stopped or not damage.is_found or self.received is not None:
+        if member.is_stopped or not damage.is_found or self.received is not None or self._found is None:
             return
         health = {member_id: state for member_id, state in reports.items() if state is not None}
+        sources = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
+        if not sources and Health.BEHIND in health.values() and member.clock() < self._found[0] + CATCH_UP_S:
+            return
         damage.is_last_copy = all(state >= Health.DAMAGED for state in health.values())
         self._maybe_hand_over(health)
-        sources = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
         obstacle = self._find_obstacle(has_source=bool(sources))
         if obstacle:
             if obstacle != self.obstacle:
                 member.log.error("the damaged database is not being repaired", reason=obstacle)
             self._stop_pulling()
+            self.resume()
         else:
             self._pull(sources)
         self.obstacle = obstacle
@@ -99,7 +107,7 @@ class Repair:
     def _maybe_hand_over(self, health: Mapping[int, Health]) -> None:
         """Transfer the leadership to the healthiest voter, if that is healthier than this member."""
         member, node = self._member, self._member.node
-        if not node.is_leader_without_transfer:
+        if not member.is_leader or not node.takes_proposals:  # the latter is false during a transfer
             return
         followers = node.status().progress_by_id
         ranked = [
@@ -130,15 +138,21 @@ class Repair:
         return ""
 
     def _pull(self, sources: list[int]) -> None:
-        """Request a database. The source ignores the request while it is sending, so this also retries."""
+        """Request a database, or ask whether it is still being sent."""
         member = self._member
         if self._source not in sources:
-            # Prefer a follower, to spare the leader.
-            self._source = min(sources, key=lambda member_id: member_id == member.leader_id)
+            # Take turns with sources that have failed. Otherwise prefer a follower, to spare the leader.
+            failed = {member_id: turn for turn, member_id in enumerate(self._failed_sources)}
+            self._source = min(sources, key=lambda one: (failed.get(one, -1), one == member.leader_id))
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
         self.is_pulling = True
-        self._calls.request_database(self._source, self._oldest_index())
+        self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
+
+    def _failed(self, source: int) -> None:
+        self._failed_sources = [*(one for one in self._failed_sources if one != source), source]
+        if source == self._source:
+            self._source = 0
 
     def _oldest_index(self) -> int:
         """Return the lowest index that a new database may have. It is never below a Raft snapshot."""
@@ -171,4 +185,5 @@ class Repair:
         elif not is_recent or now - self._received_at > LOG_WAIT_S:
             member.log.warn("the database for the repair does not match the log", index=head.index)
             self.received = None
-            self._databases.clean(min(head.index, node.commit))
+            self._databases.clean(head.index)
+            self._failed(self._source)

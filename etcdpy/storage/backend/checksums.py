@@ -11,7 +11,6 @@ row does not hide the damage.
 """
 
 from collections.abc import Iterable
-from struct import Struct
 from typing import Final
 
 from google_crc32c import extend, value
@@ -22,12 +21,12 @@ from etcdpy.storage.backend.long_keys import Row
 DIGEST_MASK: Final = (1 << 48) - 1
 # Compiled code calls a `Final` without looking it up.
 _crc: Final = value
-_pack: Final = Struct(">I").pack
 
 
 def record_sum(data: bytes) -> bytes:
     """Return the checksum of a record, as it is stored in SUMS."""
-    return _pack(_crc(data))
+    number: int = _crc(data)
+    return number.to_bytes(4, "big")
 
 
 def _matches(data: bytes, stored_sum: bytes) -> bool:
