@@ -18,7 +18,7 @@ import lmdb
 
 from etcdpy.foundation.fsync import NO_ROOM, sync_path
 from etcdpy.storage.backend.address_space import fit_map
-from etcdpy.storage.backend.buckets import DIGESTED, NAMES, TAILS_NAME, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TAILS_NAME, Bucket
 from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.errors import (
     BackendCorrupt,
@@ -103,9 +103,20 @@ class Database:
             seal = stored_seal(txn)
             if seal is not None and seal.txn_id == txn.id():
                 return seal
-            if txn.get(SEAL_NAME) is not None:
-                check_structure(self.path)  # an outdated page of the main tree looks the same
+            was_sealed, is_new = txn.get(SEAL_NAME) is not None, not txn.id()
+        # An outdated page of the main tree looks the same, or like an empty database. Files that only earlier
+        # releases have written are not checked, because that would delay each upgrade.
+        if was_sealed or not (is_new or self._has_position()):
+            check_structure(self.path)
         return None
+
+    def _has_position(self) -> bool:
+        """Whether the file seems to contain the result of any Raft entry."""
+        try:
+            with self.env.begin(db=self.env.open_db(NAMES[Bucket.META], create=False)) as txn:
+                return txn.get(CONSISTENT_INDEX) is not None
+        except lmdb.NotFoundError:
+            return False
 
     def _open_tables(self, *, may_create: bool) -> list[Any]:
         """Open all tables in one transaction, which writes nothing unless a table is created."""

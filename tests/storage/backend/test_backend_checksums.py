@@ -1,11 +1,14 @@
 """A changed, missing or stale row is noticed by whoever reads it, and an earlier release's writes are not."""
 
+from itertools import pairwise
+
 import lmdb
 import pytest
 
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 from etcdpy.storage.backend.environment import engine_options
+from etcdpy.storage.backend.file_check import PageFile
 
 RECORDS = 200
 VICTIM = encode_revision(100)
@@ -115,6 +118,21 @@ def test_stale_meta_pages_are_neither_read_nor_written_on(path, reopen):
         backend.view()
     with pytest.raises(BackendCorrupt, match="lost its latest changes"):
         backend.flush_sync()
+
+
+def test_a_stale_main_page_is_not_taken_for_the_work_of_an_earlier_release(path, reopen):
+    backend, states = reopen(), []
+    size = backend.database.page_bytes
+    for number in range(1, 20):
+        backend.put(Bucket.LEASE, b"%d" % (number // 3), b"")
+        backend.set_consistent(number, 1)
+        backend.flush_sync()
+        states.append((PageFile(backend.database.descriptor).main_root * size, path.read_bytes()))
+    backend.abandon()
+    for (_, before), (root, data) in pairwise(states[5:]):
+        path.write_bytes(data[:root] + before[root : root + size].ljust(size, b"\0") + data[root + size :])
+        with pytest.raises(BackendCorrupt):
+            reopen()
 
 
 def test_writes_without_checksums_are_no_damage_and_old_checksums_still_count(path, reopen):
