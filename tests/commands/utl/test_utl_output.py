@@ -251,9 +251,10 @@ def test_help_lists_all_commands(utl: Utl) -> None:
         "link",
         "migrate",
         "snapshot",
+        "verify",
         "version",
     ]
-    assert listed[1:12] == commands
+    assert listed[1:13] == commands
 
 
 @pytest.mark.parametrize("value", ["-1", "x", str(2**64)])
