@@ -34,6 +34,7 @@ from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watcher import Cause, WatcherState
 from etcdpy.storage.wal import Log as WalLog
+from etcdpy.testing.simulation import database
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.simulator import Failed, Simulator
 from tests.sim.run import size_of
@@ -375,6 +376,11 @@ def flush_half_an_entry() -> Any:
     return patch.object(MemoryBackend, "_freeze", freeze_staged)
 
 
+def trust_records() -> Any:
+    """Records are not compared with their checksums."""
+    return patch.multiple(database, is_intact=lambda *_: True, first_damaged=lambda *_: None)
+
+
 def _decode_without_end(data: bytes) -> Any:
     decoded = decode_entry(data)
     if decoded is not None and isinstance(decoded[1], DecodedDelete):
@@ -412,6 +418,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         decode_otherwise,
         delete_in_one_step,
         flush_half_an_entry,
+        trust_records,
     )
 }
 
@@ -431,6 +438,7 @@ FIRST_SEEDS = {
     "renew_until_stepping_down": 98,
     "repeat_post_on_closed_connection": 3,
     "skip_unreadable_entries": 2,
+    "trust_records": 9,
     "vote_twice": 5,
 }
 

@@ -31,6 +31,17 @@ EVENTS = frozenset(
         "bytes after a reset",
         "compaction",
         "crash during a large entry",
+        "crash during a repair",
+        "damage: changed record",
+        "damage: follower",
+        "damage: index entry",
+        "damage: leader",
+        "damage: learner",
+        "damage: link",
+        "damage: missing file",
+        "damage: missing record",
+        "damage: two members",
+        "damage: unreadable file",
         "defragmentation",
         "frozen member",
         "half-open connection",
@@ -46,6 +57,7 @@ EVENTS = frozenset(
         "member removed",
         "permission denied",
         "read during a large entry",
+        "repair",
         "reset in a write",
         "self-maintenance: clear_alarm",
         "self-maintenance: compact",
@@ -79,14 +91,17 @@ def size_of(seed: int) -> int:
     return SIZES[seed % len(SIZES)]
 
 
-def run_seed(seed: int, members: int, turns: int, has_backup: bool = False) -> Outcome:
+def run_seed(
+    seed: int, members: int, turns: int, has_backup: bool = False, has_damage: bool = False
+) -> Outcome:
     """Run the simulator with one seed."""
     started = time.process_time()
-    simulator = Simulator(seed, members, has_backup=has_backup)
+    simulator = Simulator(seed, members, has_backup=has_backup, has_damage=has_damage)
     try:
         simulator.run(turns)
     except Failed as failed:
-        return Outcome(seed, members, failed.turn, describe(failed, turns) + " --backup" * has_backup)
+        flags = " --backup" * has_backup + " --damage" * has_damage
+        return Outcome(seed, members, failed.turn, describe(failed, turns) + flags)
     return Outcome(
         seed,
         members,
@@ -116,7 +131,7 @@ def describe(failed: Failed, turns: int) -> str:
     return "\n".join(lines)
 
 
-def _job(job: tuple[int, int, int, bool]) -> Outcome:
+def _job(job: tuple[int, int, int, bool, bool]) -> Outcome:
     return run_seed(*job)
 
 
@@ -130,9 +145,11 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("-j", dest="processes", type=int, default=1, help="number of processes")
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first failure")
     parser.add_argument("--backup", action="store_true", help="run the archiver with each seed")
+    parser.add_argument("--damage", action="store_true", help="damage databases with each seed")
     options = parser.parse_args(arguments)
     seeds = range(options.seed, options.seed + options.seeds)
-    jobs = [(seed, options.members or size_of(seed), options.turns, options.backup) for seed in seeds]
+    faults = options.backup, options.damage
+    jobs = [(seed, options.members or size_of(seed), options.turns, *faults) for seed in seeds]
     started = time.perf_counter()
     outcomes: list[Outcome] = []
     failures = 0

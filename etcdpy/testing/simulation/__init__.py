@@ -2,7 +2,7 @@
 
 simulator    one run, from its seed to the checks of the final state; read it first
 conditions   what a seed chooses: network, disks, flags and the mix of faults
-faults       injects crashes, partitions, resets, pauses and full disks
+faults       injects crashes, partitions, resets, pauses and full disks; `damage` damages databases
 machine      runs a production member on simulated parts: `clock`, `loop`, `disk`, `database`, `backend`
 network      links and partitions; `sockets` are its TCP connections, and `peers` connects the peer port
 checkers     the invariants of Raft and of the stores; `linearizability` checks the clients' history

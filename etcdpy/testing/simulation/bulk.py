@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.operators import Operator
-from etcdpy.testing.simulation.reads import read_in_steps
+from etcdpy.testing.simulation.reads import read_in_steps, try_read
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -44,10 +45,10 @@ class BulkClient(Operator):
         for machine in self._world.machines.values():
             if machine.process is not None and machine.process.member.state.applier.is_busy:
                 self._world.events["read during a large entry"] += 1
-                _check_whole(machine.process)
-        _check_whole(process)
+                try_read(machine.process, partial(_check_whole, machine.process))
+        try_read(process, partial(_check_whole, process))
         if not self._world.is_healed and self._rng.random() < READS:
-            self._read(process)
+            try_read(process, partial(self._read, process))
         if not self._world.is_healed and self._rng.random() < WRITES:
             has_keys = process.member.state.store.current(START + b"0") is not None
             (self._remove if has_keys else self._write)(process)

@@ -17,6 +17,8 @@ RESET_SEEDS = 7
 # Every 5th seed uses faster automatic maintenance and a quota that is small enough to be reached.
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
+# A run lasts 10 to 30 simulated seconds, and should see several passes.
+SCRUB_PERIOD_S = 3.0
 # Each kind of fault except resets, with the maximum weight that a run can give it.
 WEIGHTS_MAX = {
     "crash": 3,
@@ -71,6 +73,7 @@ class Conditions:
             bcrypt_cost=4,
             compaction_batch_limit=7,
             compact_hash_check_time_s=1.0,
+            scrub_period_s=SCRUB_PERIOD_S,
             quota_backend_bytes=0,
             compact_on_quota=False,
             backup_interval_s=5.0,

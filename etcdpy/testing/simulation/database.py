@@ -25,6 +25,7 @@ class Database:
     """The simulated data on disk: all buckets, the applied index and term, and a digest of all writes.
 
     Attributes:
+        was_damaged: a fault has hit this database, even if the damaged rows have been compacted since.
         is_unreadable: opening the database fails.
         originals: the rows that a fault has changed or removed, by bucket and key, as they were before.
     """
@@ -35,7 +36,7 @@ class Database:
         self.term = 0
         self.digest = 0
         self.live_bytes = self.peak_bytes = 0
-        self.is_unreadable = False
+        self.was_damaged = self.is_unreadable = False
         self.originals: dict[tuple[int, bytes], bytes] = {}
 
     def copy(self) -> Database:

@@ -39,7 +39,7 @@ class Faults:
             getattr(self, f"_fault_{name}")()
             self.schedule()
 
-    def _victim(self) -> Machine:
+    def victim(self) -> Machine:
         """Choose a machine for a fault: the leader at least half of the time, otherwise a random one."""
         machines = list(self._world.machines.values())
         leaders = [one for one in machines if one.process and one.process.node.role is Role.LEADER]
@@ -56,7 +56,7 @@ class Faults:
             self._clock.later(down_s, Machine.boot, machine)
 
     def _fault_crash(self) -> None:
-        machine, down_s = self._victim(), self._rng.choice((0.01, 0.5, 3.0)) * self._rng.random()
+        machine, down_s = self.victim(), self._rng.choice((0.01, 0.5, 3.0)) * self._rng.random()
         if self._rng.random() < 0.5:
             self.crash(machine, down_s)
         else:
@@ -73,7 +73,7 @@ class Faults:
             network.cut(())
             self._world.trace("heal")
             return
-        apart = {self._victim().id}
+        apart = {self.victim().id}
         if self._size > 3 and rng.random() < 0.5:
             apart.add(rng.choice(ids))
         pairs = [(one, other) for one in ids for other in ids if (one in apart) != (other in apart)]
@@ -90,7 +90,7 @@ class Faults:
 
     def _fault_reset(self) -> None:
         """Reset and refuse a running member's connections, sometimes after a period of congestion."""
-        victim, now, draw = self._victim(), self._clock.now, self._rng.random
+        victim, now, draw = self.victim(), self._clock.now, self._rng.random
         congestion_s = self._rng.choice((0.0, CONGESTION_S, CONGESTION_S))
         if congestion_s:
             self._world.trace("congestion", victim.name)
@@ -125,7 +125,7 @@ class Faults:
         self._world.network.cut(())
 
     def _fault_pause(self) -> None:
-        machine = self._victim()
+        machine = self.victim()
         if self._conditions.only_pauses:
             pause_s = 2.0 + 4.0 * self._rng.random()
         else:
@@ -143,7 +143,7 @@ class Faults:
             self._world.trace("pause", machine.name, machine.cpu.paused_until)
 
     def _fault_starve(self) -> None:
-        self._starve(self._victim(), 6 * self._rng.random())
+        self._starve(self.victim(), 6 * self._rng.random())
 
     def _starve(self, machine: Machine, seconds: float) -> None:
         """Starve a process of CPU time, so that it runs intermittently and misses ticks."""
@@ -153,7 +153,7 @@ class Faults:
         self._world.trace("starve", machine.name, machine.cpu.gap_s, machine.cpu.starved_until)
 
     def _fault_transfer(self) -> None:
-        process = self._victim().process
+        process = self.victim().process
         if process is not None:
             target = self._rng.choice(list(self._world.machines))
             self._world.trace("transfer", process.machine.name, f"{target:x}")
@@ -162,12 +162,12 @@ class Faults:
 
     def _fault_full(self) -> None:
         """Let a few more disk operations succeed, then report ENOSPC until the member is restarted."""
-        machine, rng = self._victim(), self._rng
+        machine, rng = self.victim(), self._rng
         if machine.process is not None:
             machine.disk.allow(rng.randrange(4), short_write_bytes=rng.choice((0, 40, 600)))
             self._world.trace("full", machine.name)
 
     def _fault_disk(self) -> None:
-        machine = self._victim()
+        machine = self.victim()
         machine.speed = self._conditions.disk_speed()
         self._world.trace("disk", machine.name, machine.speed.at_once, machine.speed.slow_s)

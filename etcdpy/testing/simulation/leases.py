@@ -65,7 +65,7 @@ class LeaseClient:
         if self._world.is_healed or is_deposed or self._rng.random() < LEAVES:
             self._is_kept = False
         if process is not None and self._granted_index:
-            if self._is_kept:
+            if self._is_kept and not (self._renews_at or process).api.guard.refusal:
                 self._renew(self._renews_at or process)
         elif process is not None and not self._world.is_healed and self._clock.now >= self._promised_until:
             self._grant(process)
@@ -129,7 +129,7 @@ class LeaseClient:
             if process is None or process.member.applied_index < self._granted_index:
                 continue
             lessor = process.member.state.lessor
-            if lessor.is_loading:  # leases are being reloaded after a snapshot
+            if lessor.is_loading or process.api.guard.is_halted:  # its leases are incomplete
                 continue
             lease = lessor.lookup(self._lease_id)
             if lease is None:

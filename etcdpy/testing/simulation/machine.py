@@ -134,7 +134,9 @@ class World:
         machine = machines[(client // 2 if client % 2 else int(self.rng.random() * 1000)) % len(machines)]
         process, cpu = machine.process, machine.cpu
         is_frozen = cpu.starved_until <= self.clock.now < cpu.paused_until
-        return None if process is None or is_frozen or process.member.is_learner else process
+        if process is None or is_frozen or process.member.is_learner or process.api.guard.refusal:
+            return None
+        return process
 
 
 class CheckedMember(Member):
@@ -184,7 +186,7 @@ class CheckedLoop(RaftLoop):
         member, process = self._member, self._member.process
         process.record_lessor_role()
         process.world.raft_checker.check_history_id(member.member_id, member.history.id)
-        if is_changed and not member.node.has_unsaved_snapshot:
+        if is_changed and not member.node.has_unsaved_snapshot and not member.state.damage.is_halted:
             process.check_store()
             process.world.raft_checker.configured(member.applied_index, member.node.conf_state.voters)
 
@@ -304,6 +306,7 @@ class SimDatabases:
         return cast("Backend", process.backend)
 
     def keep_damaged(self) -> None:
+        self._machine.world.events["repair"] += 1
         self._machine.damaged_database = self._machine.database
 
     def drop_damaged(self) -> None:

@@ -142,7 +142,10 @@ class HistoryOperator(Operator):
         compacted = store.compactor.hashes.find(revision)
         if compacted is not None and not compacted.leaves_keys:
             return  # this hash is not comparable with those of other members
-        if store.compactor.is_pending and not store.range(b"\0", b"\0", revision=revision).count:
+        if (
+            store.compactor.is_pending
+            and not store.range(b"\0", b"\0", revision=revision, count_only=True).count
+        ):
             # As in etcd, the hash of a revision with no keys covers every record that compaction has not
             # deleted yet, so it can differ between members.
             return

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc import Compacted
+from etcdpy.storage.backend import DamagedRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -13,33 +14,48 @@ if TYPE_CHECKING:
     from etcdpy.testing.simulation.machine import Process
 
 
+def try_read(process: Process, read: Callable[[], object]) -> bool:
+    """Call `read` unless the member refuses clients. Return False if it does, or if the read finds damage."""
+    if process.api.guard.refusal:
+        return False
+    try:
+        read()
+    except DamagedRecord as error:
+        process.api.guard.explain(error)
+        return False
+    return True
+
+
 def read_in_steps(process: Process, request: RangeRequest, done: Callable[[list[bytes], int], None]) -> None:
     """Read a range and call `done` with its key-value pairs and their count.
 
-    `done` is not called if the process dies, a snapshot replaces the store, or the revision is compacted
-    during the read.
+    `done` is not called if the process dies, a snapshot replaces the store, the revision is compacted
+    during the read, or `try_read` fails.
     """
+    if process.api.guard.refusal:
+        return
     member = process.member
     store = member.state.store
     reader = store.open_range(request)
     kvs: list[bytes] = []
-    is_compacted = False
+    has_failed = False
 
     def read() -> None:
-        nonlocal is_compacted
+        nonlocal has_failed
         try:
-            kvs.extend(reader.read())
+            has_failed = not try_read(process, lambda: kvs.extend(reader.read()))
         except Compacted:
-            is_compacted = True
+            has_failed = True
 
     def step() -> None:
         if member.state.store is not store:
             return
         member.run(read)
-        if reader.at_end:
+        if has_failed or reader.at_end:
             reader.close()
-            done(kvs, reader.count)
-        elif process.alive and not is_compacted:
+            if not has_failed:
+                done(kvs, reader.count)
+        elif process.alive:
             member.scheduler.add(step)
 
     member.scheduler.add(step)

@@ -21,7 +21,7 @@ from etcdpy.server.space_report import has_room
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation import backups, bulk
+from etcdpy.testing.simulation import backups, bulk, damage
 from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
 from etcdpy.testing.simulation.clients import CallHistory, GroupClient, KeyClient, Workload
 from etcdpy.testing.simulation.clock import SimClock
@@ -46,6 +46,8 @@ CALM_S = 60.0
 LEASE_CLIENTS = 4
 # Every 11th seed runs a continuous backup.
 BACKUP_SEEDS = 11
+# The last four of every 13 seeds damage databases.
+DAMAGE_SEEDS, FIRST_DAMAGE_SEED = 13, 9
 
 
 class Failed(Exception):
@@ -63,7 +65,9 @@ class Failed(Exception):
 class Simulator:
     """One simulation run. `run(turns)` raises `Failed` if an invariant is violated."""
 
-    def __init__(self, seed: int, members: int = 3, *, has_backup: bool = False) -> None:
+    def __init__(
+        self, seed: int, members: int = 3, *, has_backup: bool = False, has_damage: bool = False
+    ) -> None:
         self.seed = seed
         self.size = members
         self.turn = 0
@@ -93,6 +97,8 @@ class Simulator:
             self._make_machine(cluster, cluster.local.name, "new")
         self.history = CallHistory(self.world.store_checker)
         self._make_clients()
+        if has_damage or seed % DAMAGE_SEEDS >= FIRST_DAMAGE_SEED:
+            self.operators.append(damage.DamageOperator(self.world, self.faults))
 
     def _make_clients(self) -> None:
         world, rng, conditions = self.world, self.rng, self._conditions
@@ -190,6 +196,8 @@ class Simulator:
         self.turn += 1
         handler, argument = self.clock.next()
         handler(argument)
+        for machine in self.machines.values():
+            damage.check_no_false_alarm(machine)
 
     # The final state.
 
@@ -233,10 +241,10 @@ class Simulator:
                 removed.peer_api.permanently_removed()
 
     def _is_calm(self) -> bool:
-        """Return whether all members are up and in sync, with no compaction, lease or alarm pending."""
+        """Return whether all members are healthy and in sync, with no compaction, lease or alarm pending."""
         processes = [machine.process for machine in self.machines.values()]
         members = [process.member for process in processes if process is not None]
-        if len(members) != len(processes):
+        if len(members) != len(processes) or any(map(damage.is_damaged, self.machines.values())):
             return False
         revisions = {member.state.store.revision for member in members}
         revisions |= {one.last_revision for one in self.watchers if one.last_revision > 1 or revisions != {1}}
@@ -256,7 +264,9 @@ class Simulator:
 
     def _positions(self) -> list[str]:
         return [
-            f"{machine.name} {machine.process.node.status()}" if machine.process else f"{machine.name} down"
+            f"{machine.name} {process.node.status()} {process.member.state.damage.findings}"
+            if (process := machine.process)
+            else f"{machine.name} down"
             for machine in self.machines.values()
         ]
 

@@ -52,7 +52,7 @@ class WatchClient:
 
     def _begin(self) -> None:
         self._process, self._watcher = self._rng.choice(list(self._world.machines.values())).process, None
-        if self._process is not None:
+        if self._process is not None and not self._process.api.guard.refusal:
             hub = self._process.member.state.hub
             self._watcher = hub.watch(ALL_KEYS, ALL_KEYS, self.last_revision + 1, watch_id=1, sink=self)
 
