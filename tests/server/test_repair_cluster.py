@@ -1,0 +1,243 @@
+"""A member replaces its damaged database with that of a healthy member. The clock is simulated."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.raft.messages import ConfChange, ConfChangeType
+from etcdpy.server.errors import Damaged
+from etcdpy.server.repair.repair_log import REPAIRS_MAX
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.state.auth import InvalidAuthToken
+from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage.backend import Bucket
+from etcdpy.testing.simulation.operators import HASHED_PASSWORD, PASSWORD
+from etcdpy.testing.simulation.reads import try_read
+from tests.server.three_members import ThreeMembers
+
+if TYPE_CHECKING:
+    from etcdpy.server.proposals import Result
+    from etcdpy.testing.simulation.machine import Process
+
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
+
+KEYS = (b"a", b"b", b"c")
+
+
+class Cluster(ThreeMembers):
+    """Three members that have flushed `KEYS`, each with the value 1."""
+
+    def __init__(self, **settings: Any) -> None:
+        settings |= {"snapshot_count": 100_000, "auto_compaction_retention": "0", "pre_vote": True}
+        super().__init__(strict_reconfig_check=False, **settings)
+        leader = self.elect()
+        for key in KEYS:
+            self.put(leader, key, b"1")
+        self.run_for(0.5)
+        self.roles = [leader, *self.others(leader)]
+
+    def tick(self, process: Process) -> None:
+        process.run_pending(process.raft_loop.tick)  # a repair needs the event loop
+
+    def put(self, process: Process, key: bytes, value: bytes) -> None:
+        self.propose(process, "put", pb.PutRequest(key=key, value=value))
+
+    def restart(self, process: Process, *, is_unreadable: bool = False) -> Process:
+        process.machine.crash()
+        process.machine.database.is_unreadable = is_unreadable
+        started = self.processes[self.processes.index(process)] = process.machine.start()
+        return started
+
+    def await_repair(self) -> None:
+        """Wait until all members are healthy and have the same records."""
+        self.run_until(lambda: not any(one.member.state.damage.is_found for one in self.processes))
+        self.run_until(lambda: all(records(one) == records(self.processes[0]) for one in self.processes))
+
+
+def damage_record(process: Process, key: bytes) -> None:
+    """Change the value of a key on disk, and let a client read it."""
+    buckets = process.machine.database.buckets
+    record = buckets[Bucket.INDEX][key][:REVISION_BYTES]
+    process.backend.damage(Bucket.KEY, record, buckets[Bucket.KEY][record][:-1] + b"9")
+    assert not try_read(process, lambda: value(process, key))
+    assert process.member.state.damage.is_found
+
+
+def halt(process: Process) -> None:
+    process.member.note_damage(Finding("an index entry is damaged"))
+    assert process.member.state.damage.is_halted
+
+
+def value(process: Process, key: bytes) -> bytes:
+    return KeyValue.FromString(process.member.state.store.get(key) or b"").value
+
+
+def records(process: Process) -> list[tuple[bytes, bytes]]:
+    return list(process.backend.items(Bucket.KEY))
+
+
+def obstacle(process: Process) -> str:
+    return process.runtime.background.repair.obstacle
+
+
+def raft_state(process: Process) -> tuple[object, ...]:
+    node = process.node
+    return node.id, node.term, node.vote
+
+
+@pytest.mark.parametrize("kind", ["record", "index", "file"])
+def test_a_repair_keeps_the_log_the_vote_and_the_id(kind: str) -> None:
+    cluster = Cluster()
+    follower = next(one for one in cluster.roles[1:] if one.node.vote)
+    before, database = raft_state(follower), follower.machine.database
+    entries = follower.world.raft_checker.committed[1:]
+    if kind == "record":
+        damage_record(follower, b"a")
+    elif kind == "index":
+        halt(follower)
+    else:
+        follower = cluster.restart(follower, is_unreadable=True)
+    assert isinstance(follower.api.guard.refusal, Damaged)
+    cluster.await_repair()
+    assert follower.machine.damaged_database is database
+    assert (raft_state(follower), value(follower, b"a")) == (before, b"1")
+    restarted = cluster.restart(follower)
+    assert (raft_state(restarted), value(restarted, b"a")) == (before, b"1")
+    assert restarted.node.entries(1, len(entries)) == entries
+
+
+def test_a_damaged_leader_hands_over() -> None:
+    cluster = Cluster()
+    leader = cluster.roles[0]
+    damage_record(leader, b"a")
+    cluster.await_repair()
+    assert cluster.elect() is not leader
+    cluster.put(leader, b"a", b"2")
+
+
+def test_an_entry_that_needs_the_damaged_records_of_two_members_waits_for_their_repair() -> None:
+    cluster = Cluster()
+    leader, follower, healthy = cluster.roles
+    damage_record(leader, b"a")
+    damage_record(follower, b"b")
+    compares = [pb.Compare(key=key, target=pb.Compare.VALUE, value=b"1") for key in KEYS]
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"c", value=b"2"))
+    healthy.run_pending(healthy.propose, "txn", pb.TxnRequest(compare=compares, success=[put]))
+    cluster.pass_time(0.05)
+    assert [one.member.state.damage.is_halted for one in cluster.roles] == [True, True, False]
+    cluster.await_repair()
+    assert [value(one, b"c") for one in cluster.roles] == [b"2"] * 3
+
+
+def test_nothing_is_replaced_if_all_members_are_damaged() -> None:
+    cluster = Cluster()
+    databases = [one.machine.database for one in cluster.roles]
+    for process, key in zip(cluster.roles, KEYS, strict=True):
+        damage_record(process, key)
+    cluster.run_for(3)
+    assert [one.machine.database for one in cluster.roles] == databases
+    assert all("no healthy member" in obstacle(one) and not one.api.guard.refusal for one in cluster.roles)
+    cluster.put(cluster.roles[0], b"a", b"2")
+    assert value(cluster.roles[0], b"a") == b"2"
+
+
+def test_the_limit_of_repairs_survives_a_restart_until_its_file_is_deleted() -> None:
+    cluster = Cluster()
+    follower = cluster.roles[1]
+    for _ in range(REPAIRS_MAX):
+        halt(follower)
+        cluster.await_repair()
+    follower = cluster.restart(follower, is_unreadable=True)
+    cluster.run_for(3)
+    path = layout(follower.machine.config).wal_dir / "repairs"
+    assert f"delete {path}" in obstacle(follower)
+    assert follower.machine.database.is_unreadable
+    follower.machine.disk.remove(path)
+    cluster.await_repair()
+
+
+def test_without_auto_maintenance_a_member_steps_aside_and_keeps_acknowledging() -> None:
+    cluster = Cluster(auto_maintenance=False)
+    damaged, database = cluster.roles[0], cluster.roles[0].machine.database
+    halt(damaged)
+    cluster.run_for(3)
+    leader = cluster.elect()
+    assert leader is not damaged
+    cluster.disconnect(next(one for one in cluster.others(leader) if one is not damaged), leader)
+    cluster.put(leader, b"a", b"2")
+    assert "--auto-maintenance" in obstacle(damaged)
+    assert damaged.machine.database is database
+
+
+def test_a_repair_adopts_the_configuration_changes_since_the_halt() -> None:
+    cluster = Cluster()
+    leader, damaged, removed = cluster.roles
+    results: list[Result] = []
+    with patch.object(damaged.peers.calls, "request_database"):
+        halt(damaged)
+        add = pb.MemberAddRequest(peerURLs=["http://10.0.1.1:2380"], isLearner=True)
+        leader.run_pending(leader.api.change_members, add, results.append)
+        cluster.run_until(lambda: len(results) == 1)
+        cluster.processes.remove(removed)
+        removed.machine.crash()
+        remove = ConfChange(ConfChangeType.REMOVE_NODE, removed.machine.id)
+        leader.run_pending(leader.member.propose_conf_change, remove, results.append)
+        cluster.run_until(lambda: len(results) == 2)
+    assert [result.error for result in results] == [None, None]
+    assert len(damaged.node.conf_state.voters) == 3
+    cluster.await_repair()
+    cluster.put(damaged, b"a", b"2")
+    assert damaged.node.conf_state == leader.node.conf_state
+    assert set(damaged.peers.transport.ids()) == {leader.machine.id, *leader.node.conf_state.learners}
+
+
+def test_a_repair_drops_the_simple_tokens() -> None:
+    """The member skips the entries that the new database contains, and they may have changed a password."""
+    cluster = Cluster()
+    leader, follower, _ = cluster.roles
+    cluster.propose(
+        leader, "auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword=HASHED_PASSWORD)
+    )
+    cluster.propose(leader, "auth_user_grant_role", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    cluster.propose(leader, "auth_enable", pb.AuthEnableRequest())
+
+    def log_in() -> str:
+        results: list[Any] = []
+        request = pb.AuthenticateRequest(name="root", password=PASSWORD)
+        leader.run_pending(leader.api.authenticate, request, results.append)
+        cluster.run_until(lambda: bool(results) and follower.member.applied_index == leader.node.commit)
+        assert follower.member.state.auth.identify(results[0].response.token).username == "root"
+        return str(results[0].response.token)
+
+    token = log_in()
+    halt(follower)
+    cluster.await_repair()
+    with pytest.raises(InvalidAuthToken):
+        follower.member.state.auth.identify(token)
+    log_in()
+
+
+@pytest.mark.parametrize("is_unreadable", [False, True])
+def test_a_damaged_member_with_the_longest_log_leads_until_it_can_hand_over(is_unreadable: bool) -> None:
+    cluster = Cluster()
+    leader, damaged, healthy = cluster.roles
+    cluster.disconnect(healthy, leader, damaged)
+    cluster.put(damaged, b"b", b"2")  # the next entry syncs this commit index
+    cluster.put(damaged, b"a", b"2")
+    cluster.processes.remove(leader)
+    leader.machine.crash()
+    if is_unreadable:
+        damaged = cluster.restart(damaged, is_unreadable=True)
+    else:
+        halt(damaged)
+    cluster.reconnect()
+    cluster.run_until(lambda: damaged.member.is_leader)
+    cluster.await_repair()
+    assert cluster.elect() is healthy
+    assert [value(one, b"a") for one in (damaged, healthy)] == [b"2", b"2"]
