@@ -174,7 +174,7 @@ class MemberFlags:
     enable_console: bool = flag(
         BOOL,
         False,
-        "Serve the web console at /console/. By default it is served only on client URLs on loopback.",
+        "Serve the web console at /console/. Unless this flag is set, it is on for client URLs on loopback.",
     )
     feature_gates: str = flag(STRING, "", "Feature gates to set, as Gate=true,Other=false.")
 
@@ -468,7 +468,7 @@ class LoggingFlags:
         DURATION, 0.1, "Log a warning if applying a request takes longer than this."
     )
     warning_unary_request_duration_s: float = flag(
-        DURATION, 0.3, "Log a warning if a unary request takes longer than this."
+        DURATION, 0.3, "Log a warning if a unary request takes longer than this. Off unless set."
     )
 
 

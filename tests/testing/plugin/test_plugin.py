@@ -92,7 +92,7 @@ def test_package_declares_the_plugin() -> None:
     ("page", "count_min"),
     [
         ("README.md", 1),
-        ("docs/program/fixtures.md", 7),
+        ("docs/program/fixtures.md", 9),
         pytest.param("docs/program/network-faults.md", 4, marks=needs_namespaces),
     ],
 )
