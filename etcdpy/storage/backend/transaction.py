@@ -26,8 +26,13 @@ class Transaction:
         self._tally = database.tally.copy()
         self._seal = database.seal.copy()
         self._txn: Any = database.env.begin(write=True)
-        if not database.is_continued_by(self._txn):
-            self._txn.abort()
+        is_continued = False
+        try:
+            is_continued = database.is_continued_by(self._txn)
+        finally:
+            if not is_continued:
+                self._txn.abort()  # closing the file would wait for it forever
+        if not is_continued:
             raise damaged(database.path, "it has lost its latest changes")
 
     def __enter__(self) -> Self:

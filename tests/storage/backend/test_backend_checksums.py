@@ -9,6 +9,7 @@ from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 from etcdpy.storage.backend.environment import engine_options
 from etcdpy.storage.backend.file_check import PageFile
+from etcdpy.storage.backend.transaction import Transaction
 
 RECORDS = 200
 VICTIM = encode_revision(100)
@@ -118,6 +119,17 @@ def test_stale_meta_pages_are_neither_read_nor_written_on(path, reopen):
         backend.view()
     with pytest.raises(BackendCorrupt, match="lost its latest changes"):
         backend.flush_sync()
+
+
+def test_a_write_that_cannot_read_the_seal_ends_its_transaction(path, reopen):
+    database = reopen().database
+    with path.open("r+b") as file:
+        file.seek(PageFile(database.descriptor).main_root * database.page_bytes)
+        file.write(bytes(database.page_bytes))
+    with pytest.raises(lmdb.CorruptedError) as kept:  # a backend keeps its failure, and so the traceback
+        Transaction(database)
+    database.env.begin(write=True).abort()
+    assert kept.traceback
 
 
 def test_a_stale_main_page_is_not_taken_for_the_work_of_an_earlier_release(path, reopen):
