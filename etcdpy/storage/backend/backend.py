@@ -487,6 +487,7 @@ class Backend(Layers):
         """Check LMDB's meta pages and free list in steps, with a view open. Raises BackendCorrupt."""
         with self.view() as view:
             try:
+                self.path.stat()  # a deleted file stays readable, but only until the member stops
                 # A flush may be running, but it writes the other meta page and no page of this view.
                 yield from check_free_pages(PageFile(self.database.descriptor, view.txn_id))
             except (BadPages, OSError) as error:

@@ -25,6 +25,14 @@ def pages_of(path: Path) -> tuple[PageFile, list[int]]:
         return pages, next(pages.free_lists())
 
 
+def test_deleted_file_is_found_while_running(tmp_path: Path) -> None:
+    backend = Backend.open(tmp_path / "db", map_bytes=1 << 28)
+    (tmp_path / "db").unlink()
+    with pytest.raises(BackendCorrupt, match="No such file"):
+        list(backend.check_free_pages())
+    backend.abandon()
+
+
 @pytest.mark.parametrize("damage", ["order", "count", "meta"])
 def test_damage_to_lmdbs_own_pages_is_found_while_running(tmp_path: Path, damage: str) -> None:
     path = tmp_path / "db"
