@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import grpc
 
-from etcdpy.proto import election_pb2, lock_pb2
+from etcdpy.proto import backup_pb2, election_pb2, lock_pb2
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -80,6 +80,7 @@ UNARY: dict[type[Message], tuple[str, type[Message]]] = {
         "/etcdserverpb.Auth/RoleRevokePermission",
         pb.AuthRoleRevokePermissionResponse,
     ),
+    backup_pb2.MakeBaseRequest: ("/etcdpy.Backup/MakeBase", backup_pb2.MakeBaseResponse),
     lock_pb2.LockRequest: ("/v3lockpb.Lock/Lock", lock_pb2.LockResponse),
     election_pb2.CampaignRequest: ("/v3electionpb.Election/Campaign", election_pb2.CampaignResponse),
 }
