@@ -1,5 +1,9 @@
 """When the scrubber runs, and what it reports."""
 
+from unittest.mock import patch
+
+import pytest
+
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Bucket
@@ -29,3 +33,25 @@ def test_period_zero_turns_it_off() -> None:
     cluster = ThreeMembers(scrub_period_s=0.0)
     cluster.run_for(2.0)
     assert [process.runtime.background.scrubber.ended_at for process in cluster.processes] == [0, 0, 0]
+
+
+@pytest.mark.patches
+def test_no_checksum_is_added_beside_a_staged_entry() -> None:
+    cluster = ThreeMembers(scrub_period_s=5.0)
+    process = cluster.elect()
+    cluster.run_for(2.0)  # until no more entries are applied
+    scrubber, state = process.runtime.background.scrubber, process.member.state
+
+    def begin_entry(*_):
+        state.applier.is_busy = True
+        yield []
+
+    with (
+        patch.object(type(state.backend), "has_all_sums", False),
+        patch("etcdpy.server.repair.scrubber.check_small_buckets", begin_entry),
+        patch("etcdpy.server.repair.scrubber.CrossCheck") as check,
+    ):
+        scrubber.restart(0)
+        cluster.run_for(0.3)
+    assert state.applier.is_busy
+    check.assert_not_called()

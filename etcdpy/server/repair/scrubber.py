@@ -86,6 +86,7 @@ class Scrubber:
             if isinstance(cause, BackendCorrupt):  # otherwise too many views are open
                 yield [Finding(str(cause))]
         self._has_view = False
+        yield []  # so that `_step` checks whether the next step may write
         yield from CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums).steps()
 
     def _step(self) -> bool:

@@ -59,6 +59,7 @@ from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value
+_SUMS: Final = Bucket.SUMS.value
 
 SCHEDULED: Final = b"scheduledCompactRev"
 FINISHED: Final = b"finishedCompactRev"
@@ -100,6 +101,7 @@ class Compaction:
         self._findings = findings
         self._is_resumed = is_resumed
         self._has_hash = not is_resumed
+        self._unlinked: dict[bytes, bytes] = {}  # for each key, the revision of its newest damaged link
         self._read_bytes = 0  # size of the records read in the current step
         self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
@@ -172,6 +174,7 @@ class Compaction:
                     replaced.append(replaced_record(entry))
             runs.append(_pack_sorted(replaced))
             yield True
+        yield from self._remove_unlinked_records()
         records = iter(merge(*[_unpack(run) for run in runs]))
         while self._remove_replaced(records):
             yield True
@@ -182,15 +185,13 @@ class Compaction:
     def _is_replaced(self, entry: bytes, revision: bytes) -> bool:
         """Check the link from `revision` to `entry`. Return whether the entry's record is to be removed."""
         record = replaced_record(entry)
-        key, is_same_key = b"", False
+        new = self._peek(revision) or self._peek(revision + TOMBSTONE_MARK)
+        key = record_key(new or b"")
         if len(record) >= REVISION_BYTES and record < revision:
             old = self._peek(record)
             if old is None and (self._is_resumed or is_tombstone(record)):
                 return True  # removed already, except for the checksum of a record that was lost
-            new = self._peek(revision) or self._peek(revision + TOMBSTONE_MARK)
-            key = record_key(new or b"")
-            is_same_key = bool(key) and key == record_key(old or b"")
-            if is_same_key and describes(entry, record, old or b""):
+            if key and key == record_key(old or b"") and describes(entry, record, old or b""):
                 return True
             # One damaged record explains the difference, so the link is right.
             if self._is_damaged(record):
@@ -199,7 +200,27 @@ class Compaction:
                 return old is not None and describes(entry, record, old)
         reason = f"the link at revision {main_of(revision)} does not match its records"
         self._report(Finding(reason, key or None))
-        return is_same_key
+        if key and not self._is_damaged(revision) and not self._is_damaged(revision + TOMBSTONE_MARK):
+            self._unlinked[key] = revision
+        return False
+
+    def _remove_unlinked_records(self) -> Iterator[bool]:
+        """Search all records for those that the damaged links should have led to, and remove them.
+
+        Otherwise a put could outlive its tombstone, and a snapshot would bring the key back.
+        """
+        position = b"" if self._unlinked else None
+        while position is not None:
+            # The checksums list the records, and unlike the records they can be scanned past damage.
+            sums, position = self._backend.page(_SUMS, position, self._end, self._rows_max)
+            for record, _ in sums:
+                if self._read_bytes > PAGE_BYTES:
+                    yield True
+                newer = self._unlinked.get(record_key(self._peek(record) or b""), b"")
+                if record[:REVISION_BYTES] < newer and not self._is_damaged(record):
+                    self._remove(record)
+            yield True
+        self._unlinked = {}
 
     def _remove_replaced(self, records: Iterator[bytes]) -> bool:
         """Remove the next batch of replaced records. Return whether there were any."""

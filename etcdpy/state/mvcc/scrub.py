@@ -61,6 +61,7 @@ class CrossCheck:
         self.rows = 0
         self._end = b""  # the first revision that is newer than the pass
         self._compacted = 0
+        self._has_bad_page = False
         self._found: list[Finding] = []  # in the current step
         self._read_rows = self._read_bytes = 0  # in the current step
 
@@ -76,6 +77,8 @@ class CrossCheck:
                 found, self._found = self._found, []
                 is_clean = is_clean and not found
                 yield found
+            if self._has_bad_page:  # LMDB reports a bad page to a lookup, but may abort on it in a scan
+                return
         if self._adds_sums and is_clean:
             self._backend.complete_sums()
 
@@ -244,6 +247,7 @@ class CrossCheck:
     # Findings.
 
     def _report(self, error: Exception, key: bytes | None = None) -> None:
+        self._has_bad_page |= not isinstance(error, (BackendCorrupt, CorruptStore))
         self._found.append(_finding(self._explain, error, key))
 
 

@@ -195,3 +195,25 @@ def test_compaction_does_not_follow_a_damaged_link_to_a_live_record(disk: Disk) 
     assert disk.store.compactor.findings == [
         Finding("the link at revision 3 does not match its records", b"a")
     ]
+
+
+def test_compaction_removes_the_put_that_a_damaged_link_has_lost(disk: Disk) -> None:
+    """Without its tombstone, it would bring the key back in a restore."""
+    disk.put(b"a")
+    disk.reopen()
+    change_row(disk, Bucket.INDEX, b"a", flip(14))
+    disk.delete(b"a")
+    disk.put(b"b")
+    disk.compact(4)
+    assert [record for record, _ in disk.backend.items(Bucket.KEY)] == [encode_revision(4)]
+    assert not scrub(disk)
+
+
+def test_a_pass_does_not_scan_a_page_on_which_lmdb_would_abort(disk: Disk) -> None:
+    for number in range(400):
+        disk.put(b"key%04d" % number)
+    disk.reopen()
+    data, size = disk.path.read_bytes(), disk.backend.database.page_bytes
+    start = data.index(b"key0200" + encode_revision(202)) // size * size
+    change_file(disk, data[start : start + size], bytes(size))
+    assert b"key0200" in {finding.key for finding in scrub(disk)}
