@@ -103,6 +103,7 @@ def new_backend():
 
 
 def all_rows(backend):
+    backend.flush_sync()  # which writes the checksums
     return {bucket: list(backend.items(bucket)) for bucket in Bucket}
 
 

@@ -8,7 +8,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc import CorruptStore, Store
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend import Bucket, DamagedRecord
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -75,9 +75,9 @@ def test_compacted_revision_of_wrong_length_is_corrupt(disk: "Disk") -> None:
 def test_index_entry_without_its_record_is_corrupt(disk: "Disk") -> None:
     disk.put(b"a")
     disk.backend.delete(Bucket.KEY, encode_revision(2))
-    with pytest.raises(CorruptStore):
+    with pytest.raises(DamagedRecord):
         disk.store.range(b"a")
-    with pytest.raises(CorruptStore):
+    with pytest.raises(DamagedRecord):
         disk.store.range(b"a", b"b")
 
 
