@@ -22,7 +22,7 @@ from etcdpy.state.mvcc.key_index import KeyMeta, decode_meta, encode_without_val
 from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
-from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values
+from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.store import Store
@@ -136,6 +136,10 @@ class RangeReader:
             values, added = self._values, self._values.added_bytes
             kvs = values.read_many(entries, bytes_max, kept=self._cached_bytes < _CACHED_BYTES_MAX)
             self._cached_bytes += values.added_bytes - added
+            if self._ranking is None:
+                check_ascending(kvs, self._start, self._end)
+            else:
+                check_within(kvs, self._start, self._end)
         self._drop(len(kvs))
         if self._is_page and self.has_more and not self._entries:
             self._store.page_counts.remember(

@@ -36,8 +36,8 @@ from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
 from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, main_of
 from etcdpy.state.mvcc.txn import WriteTxn
-from etcdpy.state.mvcc.values import Values
-from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError, Bucket
+from etcdpy.state.mvcc.values import Values, check_key
+from etcdpy.storage.backend import Backend, BackendError, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
 _KEY: Final = Bucket.KEY.value
@@ -100,10 +100,7 @@ class Store:
         entry = self.backend.get(_INDEX, key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
             return None
-        kv = self._values.read(entry)
-        if key_of(kv) != key:
-            raise BackendCorrupt(f"the index points to another key's record at revision {main_of(entry)}")
-        return kv
+        return check_key(self._values.read(entry), key)
 
     @property
     def next_revision(self) -> bytes:
@@ -171,15 +168,18 @@ class Store:
                 break
         return rows
 
-    def read_value(self, entry: bytes) -> bytes:
-        """Return the KeyValue of a live index entry."""
-        return self._values.read_many([entry], kept=False)[0]
+    def read_value(self, key: bytes, entry: bytes) -> bytes:
+        """Return the KeyValue of a key's live index entry."""
+        return check_key(self._values.read_many([entry], kept=False)[0], key)
 
     def check_values(self, key: bytes, range_end: bytes) -> Iterator[int]:
         """Read the current values of a range, so that damage raises. Yield the cost of each key in rows."""
-        for _, entry in self.index_rows(key, range_end):
-            is_live = len(entry) != TOMBSTONE_BYTES
-            kv = self._values.read_many([entry], kept=not range_end)[0] if is_live else b""
+        for row_key, paged in self.index_rows(key, range_end):
+            # Since the page was read, a write and a compaction may have removed the record of its entry.
+            entry = self.backend.get(_INDEX, row_key) if range_end else paged
+            kv = b""
+            if entry is not None and len(entry) != TOMBSTONE_BYTES:
+                kv = check_key(self._values.read_many([entry], kept=not range_end)[0], row_key)
             yield 1 + (len(kv) >> 12)
 
     def attached_keys(self, lease_id: int) -> Iterator[bytes]:
@@ -215,7 +215,7 @@ class Store:
         if not max(self.compact_revision, 1) <= revision <= self.revision:
             return None
         entry = live_entry_before(self.backend, key, encode_main(revision + 1))
-        return None if entry is None else self._values.read(entry)
+        return None if entry is None else check_key(self._values.read(entry), key)
 
     def versions(self, key: bytes, before: int, limit: int) -> list[tuple[int, KeyMeta | None]]:
         """Return up to `limit` readable versions of a key older than revision `before`, newest first.
@@ -246,7 +246,7 @@ class Store:
             return None
         before = event.previous
         if before is not None and main_of(before) < event.mod_revision > self.compact_revision:
-            return self.backend.get(_KEY, before)
+            return self._record_of(event.key, before)
         return self.get_at(event.key, event.mod_revision - 1)
 
     def held_previous(self, event: Event) -> bytes | None:
@@ -256,7 +256,11 @@ class Store:
             entry = entry_before(self.backend, entry, encode_main(event.mod_revision))
         if entry is None or len(entry) == TOMBSTONE_BYTES:
             return None
-        return self.backend.get(_KEY, entry[:REVISION_BYTES])
+        return self._record_of(event.key, entry[:REVISION_BYTES])
+
+    def _record_of(self, key: bytes, revision: bytes) -> bytes | None:
+        kv = self.backend.get(_KEY, revision)
+        return None if kv is None else check_key(kv, key)
 
     def hold(self, revision: int) -> ReadHold:
         """Return a hold that stops compactions from removing data needed at `revision` or later."""

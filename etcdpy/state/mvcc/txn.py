@@ -207,11 +207,11 @@ class WriteTxn:
                 yield b"", b""
             else:
                 self._delete(row_key, entry)
-                yield row_key, self._value_for_response(entry) if with_values else b""
+                yield row_key, self._value_for_response(row_key, entry) if with_values else b""
 
-    def _value_for_response(self, entry: bytes) -> bytes:
+    def _value_for_response(self, key: bytes, entry: bytes) -> bytes:
         try:
-            return self._store.read_value(entry)
+            return self._store.read_value(key, entry)
         except READ_ERRORS as error:
             self.fail_response(error)
             return b""

@@ -1,10 +1,15 @@
-"""Read the stored key-values that index entries point to, and return them still serialized."""
+"""Read the stored key-values that index entries point to, and return them still serialized.
+
+Index entries have no checksums, and a damaged one may point to the intact record of another key. Callers
+therefore check the keys of what they read, whether or not it was cached.
+"""
 
 from itertools import islice
 from typing import Final
 
+from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES
-from etcdpy.storage.backend import Backend, Bucket, DamagedRecord
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 
 _KEY: Final = Bucket.KEY.value
 
@@ -14,6 +19,38 @@ CACHE_BYTES: Final = 64 << 20
 CACHE_ENTRY_BYTES: Final = 200
 # Maximum bytes of key-values read per step. Copying them takes about a millisecond.
 STEP_BYTES: Final = 4 << 20
+_OTHER_KEY: Final = "the index points to another key's record"
+
+
+def check_key(kv: bytes, key: bytes) -> bytes:
+    """Return a KeyValue. Raise BackendCorrupt unless it is that of `key`."""
+    if key_of(kv) != key:
+        raise BackendCorrupt(_OTHER_KEY)
+    return kv
+
+
+def check_within(kvs: list[bytes], start: bytes, end: bytes | None) -> None:
+    """Raise BackendCorrupt unless the keys of all KeyValues are in [start, end)."""
+    for kv in kvs:
+        key = key_of(kv)
+        if key < start or (end is not None and key >= end):
+            raise BackendCorrupt(_OTHER_KEY)
+
+
+def check_ascending(kvs: list[bytes], start: bytes, end: bytes | None) -> None:
+    """A faster `check_within` for one or more KeyValues that must be in key order."""
+    before = kvs[0]
+    check_within([before, kvs[-1]], start, end)
+    for place in range(1, len(kvs)):
+        kv = kvs[place]
+        # A record begins with a tag, the key's length and the key. Equal lengths need no copy of the keys.
+        length = kv[1]
+        if length == before[1] and length < 128:
+            if kv <= before:
+                raise BackendCorrupt(_OTHER_KEY)
+        elif key_of(kv) <= key_of(before):
+            raise BackendCorrupt(_OTHER_KEY)
+        before = kv
 
 
 class Values:
@@ -21,7 +58,7 @@ class Values:
 
     def __init__(self, backend: Backend, cache_bytes: int = CACHE_BYTES) -> None:
         self._backend = backend
-        self._cache: dict[bytes, bytes] = {}
+        self._cache: dict[bytes, bytes] = {}  # by index entry
         self._bytes = 0
         self._bytes_max = cache_bytes
         self.added_bytes = 0
@@ -29,9 +66,8 @@ class Values:
 
     def read(self, entry: bytes) -> bytes:
         """Return the KeyValue of a live index entry."""
-        revision = entry[:REVISION_BYTES]
-        data = self._cache.get(revision)
-        return self._load(revision, True) if data is None else data
+        data = self._cache.get(entry)
+        return self._load(entry, True) if data is None else data
 
     def read_many(
         self, entries: list[bytes], bytes_max: int = STEP_BYTES, *, kept: bool = True
@@ -43,22 +79,24 @@ class Values:
         """
         kvs = []
         for entry in entries:
-            revision = entry[:REVISION_BYTES]
-            data = self._cache.get(revision)
+            data = self._cache.get(entry)
             if data is None:
-                data = self._load(revision, kept)
+                data = self._load(entry, kept)
             kvs.append(data)
             bytes_max -= len(data)
             if bytes_max <= 0:
                 break
         return kvs
 
-    def _load(self, revision: bytes, kept: bool) -> bytes:
+    def _load(self, entry: bytes, kept: bool) -> bytes:
+        revision = entry[:REVISION_BYTES]
         data = self._backend.get(_KEY, revision)
         if data is None:
             raise DamagedRecord(revision)
+        if not data:  # the record that a restore writes to bump the revision
+            raise BackendCorrupt(_OTHER_KEY)
         if kept:
-            self._cache[revision] = data
+            self._cache[entry] = data
             size = len(data) + CACHE_ENTRY_BYTES
             self._bytes += size
             self.added_bytes += size
@@ -68,6 +106,6 @@ class Values:
 
     def evict(self) -> None:
         """Evict the older half of the cache."""
-        for revision in list(islice(self._cache, len(self._cache) // 2 + 1)):
-            self._bytes -= len(self._cache.pop(revision)) + CACHE_ENTRY_BYTES
+        for entry in list(islice(self._cache, len(self._cache) // 2 + 1)):
+            self._bytes -= len(self._cache.pop(entry)) + CACHE_ENTRY_BYTES
         assert self._bytes >= 0, f"{self._bytes} bytes in a cache of {len(self._cache)} values"
