@@ -7,12 +7,14 @@
       and halted     all fail with `DataLoss`
 
 An entry whose outcome depends on a damaged record halts the member. Nothing can repair the last copy, so it
-reads such records before it proposes a write.
+reads such records before it proposes a write. Once damage is known, it also looks up the write's keys in the
+index, which may have unreadable pages.
 """
 
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.wire.key_values import key_of
@@ -48,7 +50,7 @@ class Guard:
 
     @property
     def checks_writes(self) -> bool:
-        """Whether `check_values` must pass before a write is proposed."""
+        """Whether `check_write` must pass before a write is proposed."""
         return False
 
     def explain(self, error: Exception, *, names_key: bool = True) -> Exception:
@@ -63,8 +65,17 @@ class Guard:
     def check_keys(self, ranges: Iterable[KeyRange], revision: int = 0) -> None:
         """Raise the `refusal`, or DataLoss if a range has a key whose index entry is known to be damaged."""
 
-    def check_values(self, ranges: list[KeyRange], done: Checked) -> None:
-        """Read the current values of the ranges in steps. Call `done` with the error or None."""
+    def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
+        """Read what a write needs in steps. Call `done` with the error or None.
+
+        Args:
+            values: the ranges whose current values are read.
+            keys: the ranges whose index entries are read, if damage is known.
+        """
+        done(None)
+
+    def check_revoke(self, lease_id: int, done: Checked) -> None:
+        """Like `check_write`, for the index entries of a lease's keys."""
         done(None)
 
 
@@ -121,17 +132,33 @@ class DamageGuard(Guard):
         """Return the keys that cannot be read at `revision`. Reads notice damaged records themselves."""
         state = self._member.state
         keys = [one.key for one in state.damage.findings if one.key and not one.is_record]
-        current = {key: state.backend.get(Bucket.INDEX, key) for key in keys}
+        current: dict[bytes, bytes | None] = {}
+        unreadable: list[bytes] = []
+        for key in keys:
+            try:
+                current[key] = state.backend.get(Bucket.INDEX, key)
+            except READ_ERRORS as error:
+                state.backend.explain(error)  # allows more reads
+                unreadable.append(key)
         self._entries = {key: self._entries.get(key, entry) for key, entry in current.items()}
-        return [
+        return unreadable + [
             key
             for key, entry in current.items()
             if entry == self._entries[key] or 0 < revision < main_of(entry or b"")
         ]
 
-    def check_values(self, ranges: list[KeyRange], done: Checked) -> None:
+    def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
+        state = self._member.state
+        store = state.store
+        steps: Iterator[int] = (rows for one in values for rows in store.check_values(*one))
+        if state.damage.is_found:
+            steps = chain(steps, (1 for one in keys for _ in store.index_rows(*one)))
+        self._check_some(store, steps, done)
+
+    def check_revoke(self, lease_id: int, done: Checked) -> None:
         store = self._member.state.store
-        self._check_some(store, (rows for one in ranges for rows in store.check_values(*one)), done)
+        steps = (1 + store.count_rows(key, b"", 1) for key in store.attached_keys(lease_id))
+        self._check_some(store, steps, done)
 
     def _check_some(self, store: Store, steps: Iterator[int], done: Checked) -> None:
         member, rows = self._member, 0

@@ -14,6 +14,7 @@ from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.errors import UnreadableResponse
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
@@ -248,3 +249,44 @@ async def test_a_member_with_healthy_peers_sends_its_clients_away(tmp_path):
         scene.server.api.hash_kv(2, lambda _, error: errors.append(error))
         await wait_until(lambda: errors)
         assert errors[0] is not None
+
+
+async def zero_first_index_page(scene):
+    """Add keys of the lease 7, zero the index page that has the key a, and record a finding for that key."""
+    grant = pb.LeaseGrantRequest(ID=7, TTL=600)
+    await scene.send("/etcdserverpb.Lease/LeaseGrant", grant, pb.LeaseGrantResponse)
+    puts = [{"request_put": {"key": b"k%099d" % number, "lease": 7}} for number in range(128)]
+    await scene.send(KV + "Txn", pb.TxnRequest(success=puts), pb.TxnResponse)
+    await scene.put(b"y")
+    backend = scene.member.state.backend
+    await result_of(backend.flush)
+    row, size = b"a" + backend.get(Bucket.INDEX, b"a"), backend.database.page_bytes
+    with backend.path.open("r+b") as file:
+        for start in range(0, backend.path.stat().st_size, size):
+            if row in file.read(size):
+                file.seek(start)
+                file.write(bytes(size))
+    scene.member.note_damage(Finding("the index cannot be read", b"a"))
+
+
+@run_async
+async def test_an_unreadable_index_page_fails_only_the_requests_that_need_it(tmp_path):
+    async with damaged(tmp_path) as scene:
+        await zero_first_index_page(scene)
+        assert await scene.keys(key=b"y") == b"y"
+        put = [{"request_put": {"key": b"y"}}]
+        for path, request in [
+            (KV + "Range", pb.RangeRequest(key=b"a")),
+            (KV + "Put", pb.PutRequest(key=b"a")),
+            (KV + "Put", pb.PutRequest(key=b"aa", value=b"v")),
+            (KV + "DeleteRange", pb.DeleteRangeRequest(key=b"c")),
+            (KV + "DeleteRange", pb.DeleteRangeRequest(**ALL)),
+            (KV + "Txn", pb.TxnRequest(success=[{"request_put": {"key": b"c"}}])),
+            (KV + "Txn", pb.TxnRequest(compare=[{"key": b"c", "target": "MOD"}], success=put)),
+            ("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=7)),
+        ]:
+            assert (await scene.expect_error(path, request))[0] == Code.DATA_LOSS
+            assert not scene.member.state.damage.is_halted, request
+        LeaseExpiry(scene.member, None)._revoke(7)
+        await scene.put(b"y")
+        assert await scene.keys(key=b"y") == b"y"

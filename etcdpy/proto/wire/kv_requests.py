@@ -160,16 +160,19 @@ def nested_txns(request: DecodedTxn) -> list[DecodedTxn]:
     return found
 
 
-def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange]]:
-    """Return the ranges whose values the compares and writes of a request may read, and its other reads."""
+def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange], list[KeyRange]]:
+    """Return the ranges whose values a request's compares and writes read, its other reads and its writes."""
     values: list[KeyRange] = []
     others: list[KeyRange] = []
+    written: list[KeyRange] = []
     operations = [request]
     for one in operations:  # The list grows during the loop.
         if isinstance(one, DecodedPut):
+            written.append((one.key, b""))
             if one.prev_kv or one.ignore_value or one.ignore_lease:
                 values.append((one.key, b""))
         elif isinstance(one, DecodedDelete):
+            written.append((one.key, one.range_end))
             if one.prev_kv:
                 values.append((one.key, one.range_end))
         elif isinstance(one, DecodedRange):
@@ -180,7 +183,7 @@ def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange]]:
                     (compare.key, compare.range_end)
                 )
             operations += one.branch(True) + one.branch(False)
-    return values, others
+    return values, others, written
 
 
 def convert_put(message: PutRequest) -> DecodedPut:

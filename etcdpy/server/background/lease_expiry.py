@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.damage_guard import DamageGuard
 
 if TYPE_CHECKING:
     from etcdpy.server.member import Member
@@ -117,7 +118,20 @@ class LeaseExpiry:
 
     def _revoke(self, lease_id: int) -> None:
         self._revoking.add(lease_id)
+        member = self._member
+        if member.state.damage.is_found:
+            DamageGuard(member).check_revoke(lease_id, partial(self._checked, lease_id, member.led_term))
+        else:
+            self._propose_revoke(lease_id)
 
+    def _checked(self, lease_id: int, term: int, error: Exception | None) -> None:
+        """Revoke a lease if its keys can be deleted, unless a later leader may have renewed it meanwhile."""
+        if error is None and term == self._member.led_term:
+            self._propose_revoke(lease_id)
+        else:
+            self._revoking.discard(lease_id)
+
+    def _propose_revoke(self, lease_id: int) -> None:
         def revoked(result: Result) -> None:
             self._revoking.discard(lease_id)
             if result.error is None:

@@ -78,7 +78,10 @@ class KV(Service):
         if decoded is not None:
             if not self._member.has_space(decoded):  # `_check_space`, inlined for speed
                 raise NoSpace
-            self.propose_canonical(call, "put", data)
+            if self._member.is_damaged:
+                self._propose_reading(call, "put", decoded, data)
+            else:
+                self.propose_canonical(call, "put", data)
             return
         request = decode_request(PutRequest, data)
         put = convert_put(request)
@@ -88,7 +91,7 @@ class KV(Service):
 
     def delete_range(self, call: Call, data: bytes) -> None:
         """Delete a key or a range of keys."""
-        if fast_decode_delete(data) is not None:
+        if fast_decode_delete(data) is not None and not self._member.is_damaged:
             self.propose_canonical(call, "delete_range", data)
             return
         request = decode_request(DeleteRangeRequest, data)
@@ -169,16 +172,16 @@ class KV(Service):
     def _propose_reading(
         self, call: Call, kind: str, request: Operation, data: bytes, done: Done | None = None
     ) -> None:
-        """Propose a write that may read values. The last copy first checks that it can read them."""
+        """Propose a write. The last copy first checks that it can read what the write needs."""
         member = self._member
         if member.guard.checks_writes:
-            values, others = ranges_read(request)
+            values, others, written = ranges_read(request)
             # A request without permission reads nothing when it is applied, and must learn nothing here.
             if (values or member.is_damaged) and may_write(member, call, request):
                 if member.is_damaged:
                     member.guard.check_keys(values + others)
                 propose = partial(self.propose_canonical, call, kind, data, done)
-                member.guard.check_values(values, partial(run_read, call, propose))
+                member.guard.check_write(values, others + written, partial(run_read, call, propose))
                 return
         self.propose_canonical(call, kind, data, done)
 
@@ -202,7 +205,7 @@ class KV(Service):
             if member.state.auth.is_enabled:
                 check_txn_read(member, call, request)
             if member.is_damaged:
-                values, others = ranges_read(request)
+                values, others, _ = ranges_read(request)
                 member.guard.check_keys(values + others)
             if not any(compare.range_end for compare in request.compares()):
                 response = read_txn(store, request)

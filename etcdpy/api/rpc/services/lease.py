@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import check_lease, check_lease_keys, check_user, user_info
+from etcdpy.api.rpc.grpc.permissions import check_lease, check_lease_keys, check_user, may_delete, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
@@ -77,7 +77,12 @@ class Lease(Service):
         request = decode_request(LeaseRevokeRequest, data)
         check_user(self._member, call)
         self.check_room_to_delete(call, request)
-        self.propose(call, "lease_revoke", request)
+        member = self._member
+        if member.is_damaged and (not member.state.auth.is_enabled or may_delete(member, call, request)):
+            propose = partial(self.propose, call, "lease_revoke", request)
+            member.guard.check_revoke(request.ID, partial(run_read, call, propose))
+        else:
+            self.propose(call, "lease_revoke", request)
 
     def keep_alive(self, call: Call, data: bytes) -> None:
         """Renew a lease for each message on the stream."""
