@@ -280,7 +280,6 @@ class RaftLoop:
         alarm.restore(cause)
         self.committed.cover(head.index)
         member.node.adopt_configuration(member.state.membership.conf_state())
-        member.propose_empty()  # a leader manages lease expiry again once it has applied this entry
         self._state_replaced()
 
     def _state_replaced(self) -> None:

@@ -121,6 +121,23 @@ def test_a_damaged_leader_hands_over() -> None:
     cluster.put(leader, b"a", b"2")
 
 
+@pytest.mark.parametrize("is_repaired", [True, False])
+def test_a_leader_manages_no_leases_while_it_waits_for_a_database(is_repaired: bool) -> None:
+    """It applies no entries, so it would renew a lease whose revocation is committed."""
+    cluster = Cluster()
+    leader = cluster.roles[0]
+    with patch.object(leader.node, "transfer_leader"):
+        with patch.object(leader.peers.calls, "request_database"):
+            damage_record(leader, b"a")
+            cluster.run_until(lambda: leader.runtime.background.repair.is_pulling)
+            assert not leader.member.state.lessor.is_primary
+            if not is_repaired:
+                damage_record(cluster.roles[1], b"b")
+                damage_record(cluster.roles[2], b"c")
+        cluster.run_until(lambda: leader.member.state.lessor.is_primary)
+    assert leader.member.state.damage.is_found is not is_repaired
+
+
 def test_an_entry_that_needs_the_damaged_records_of_two_members_waits_for_their_repair() -> None:
     cluster = Cluster()
     leader, follower, healthy = cluster.roles

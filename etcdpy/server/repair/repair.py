@@ -147,6 +147,7 @@ class Repair:
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
         self.is_pulling = True
+        member.state.lessor.demote()  # a leader that could not hand over would miss revocations
         self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
 
     def _failed(self, source: int) -> None:
@@ -161,6 +162,7 @@ class Repair:
     def _stop_pulling(self) -> None:
         if self.is_pulling:
             self.is_pulling, self.received, self._source = False, None, 0
+            self._member.propose_empty()  # a leader manages leases again once it has applied this entry
             self.resume()
 
     def receive(self, head: Snapshot) -> None:
