@@ -427,11 +427,11 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 FIRST_SEEDS = {
     "confirm_reads_by_their_context": 56,
     "decode_otherwise": 2,
-    "delete_in_one_step": 2,
+    "delete_in_one_step": 6,
     "flush_half_an_entry": 2,
     "forget_hard_state": 5,
-    "lose_consistent_index": 3,
-    "never_sync": 2,
+    "lose_consistent_index": 5,
+    "never_sync": 5,
     "promote_without_longer_leases": 56,
     "read_before_applied": 7,
     "read_without_quorum": 56,
@@ -439,7 +439,7 @@ FIRST_SEEDS = {
     "repeat_post_on_closed_connection": 3,
     "skip_unreadable_entries": 2,
     "trust_records": 9,
-    "vote_twice": 5,
+    "vote_twice": 7,
 }
 
 
