@@ -112,6 +112,9 @@ class Databases(Protocol):
     def open_stand_in(self) -> Backend:
         """Open an empty database that has no file of its own, and leave the member's database untouched."""
 
+    def check_at_next_start(self, reason: str) -> None:
+        """Make the next start check the whole database before it is used, unless `install` replaces it."""
+
     def keep_damaged(self) -> None:
         """Keep the database under another name when `install` replaces it, if that is possible."""
 

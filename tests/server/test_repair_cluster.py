@@ -17,6 +17,7 @@ from etcdpy.state.auth import InvalidAuthToken
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Bucket
+from etcdpy.testing.simulation.machine import SimDatabases
 from etcdpy.testing.simulation.operators import HASHED_PASSWORD, PASSWORD
 from etcdpy.testing.simulation.reads import try_read
 from tests.server.three_members import ThreeMembers
@@ -258,3 +259,11 @@ def test_a_damaged_member_with_the_longest_log_leads_until_it_can_hand_over(is_u
     cluster.await_repair()
     assert cluster.elect() is healthy
     assert [value(one, b"a") for one in (damaged, healthy)] == [b"2", b"2"]
+
+
+def test_a_halted_member_asks_for_a_check_at_its_next_start() -> None:
+    cluster = Cluster(auto_maintenance=False)
+    with patch.object(SimDatabases, "check_at_next_start") as check:
+        halt(cluster.roles[1])
+        cluster.run_for(0.3)
+    check.assert_called_with("an index entry is damaged")

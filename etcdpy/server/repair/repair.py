@@ -81,6 +81,9 @@ class Repair:
         elif now >= self._poll_at and not self._is_polling:
             self._is_polling = True
             self._found = self._found or (now, self._oldest_index())
+            if member.state.damage.is_halted and len(member.state.membership) > 1:
+                # Otherwise a restarted member would use a damaged index until a pass finds the damage again.
+                self._databases.check_at_next_start(member.state.damage.findings[0].reason)
             self._calls.fetch_health(self._found[1], self._polled)
 
     def _polled(self, reports: Mapping[int, Health | None]) -> None:

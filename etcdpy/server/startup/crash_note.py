@@ -1,4 +1,4 @@
-"""The note that a crashed member leaves for its next start.
+"""The note that a crashed or halted member leaves for its next start.
 
 LMDB can crash on a damaged page, and would do so again after each restart. A start that finds the note
 therefore checks the whole database first. The note is a file of zero bytes, allocated in advance because a
@@ -50,5 +50,6 @@ class CrashNote:
             self._overwrite("")
 
     def _overwrite(self, text: str) -> None:
-        with suppress(OSError), self._path.open("r+b") as file:
+        # Not truncated, which would free the allocated space.
+        with suppress(OSError), open(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
             file.write(text.encode(errors="replace")[:NOTE_BYTES].ljust(NOTE_BYTES, b"\x00"))

@@ -10,7 +10,7 @@ from etcdpy.server.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.state.mvcc.scrub import CrossCheck
-from etcdpy.storage.backend import Backend, BackendError
+from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError
 from etcdpy.storage.backend.environment import remove_file
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.residency import Residency
@@ -57,7 +57,9 @@ class DatabaseFiles:
         config = self._config
         crash = self._crash_note.read() if self._is_starting and not self.is_empty else ""
         if crash:
-            self._log.warn("checking the whole database, because the last run has crashed", crash=crash)
+            self._log.warn(
+                "checking the whole database, because the last run has crashed or halted", crash=crash
+            )
             check_structure(self.path)
         backend = Backend.open(
             self.path,
@@ -94,6 +96,10 @@ class DatabaseFiles:
         remove_file(path)
         self._is_starting = False
         return backend
+
+    def check_at_next_start(self, reason: str) -> None:
+        if not self._crash_note.read():
+            self._crash_note.write(BackendCorrupt(reason))
 
     def keep_damaged(self) -> None:
         with suppress(OSError):

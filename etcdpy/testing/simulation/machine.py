@@ -305,6 +305,9 @@ class SimDatabases:
         process.backend = MemoryBackend(Database(), process.flush_later, process.world.store_checker.record)
         return cast("Backend", process.backend)
 
+    def check_at_next_start(self, reason: str) -> None:
+        """Do nothing. A restarted simulated member finds the damage again in its first pass."""
+
     def keep_damaged(self) -> None:
         self._machine.world.events["repair"] += 1
         self._machine.damaged_database = self._machine.database
