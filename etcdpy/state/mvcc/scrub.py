@@ -29,6 +29,7 @@ from etcdpy.storage.backend.buckets import DIGESTED
 from etcdpy.storage.backend.checksums import record_sum
 from etcdpy.storage.backend.errors import READ_ERRORS
 from etcdpy.storage.backend.layers import Layers
+from etcdpy.storage.backend.long_keys import CHUNK
 from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
@@ -170,6 +171,9 @@ class CrossCheck:
                     reason = f"the index does not match the record at revision {main_of(record)}"
                     self._found.append(Finding(reason, key or None))
                     return
+                # A lookup of a long key does not use the marks that lead a scan to it.
+                if len(key) > CHUNK and not self._backend.page(_INDEX, key, key + AFTER, 1)[0]:
+                    self._found.append(Finding("a scan of the index misses a long key", key))
             except _ERRORS as error:
                 self._report(error, key)
         if self._adds_sums and self._backend.get(_SUMS, record) is None:

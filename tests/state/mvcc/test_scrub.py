@@ -93,6 +93,13 @@ def test_no_false_alarm_while_the_store_changes(disk: Disk, tmp_path: Path, seed
         assert scrub(disk) == set()
 
 
+def test_long_key_that_a_scan_cannot_reach_is_found(disk: Disk) -> None:
+    key = b"a" * 480 + b"b" * 480 + b"c"
+    disk.put(key)
+    change_file(disk, b"b" * 480 + b"\x00", b"b" * 479 + b"c\x00")
+    assert scrub(disk) == {Finding("a scan of the index misses a long key", key)}
+
+
 def test_each_changed_byte_of_an_entry_or_link_is_found(disk: Disk) -> None:
     for _ in range(6):
         disk.put(b"a", lease=9)
