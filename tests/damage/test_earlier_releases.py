@@ -1,0 +1,125 @@
+"""No false alarm on a directory that an earlier release has written, or has changed in between."""
+
+from __future__ import annotations
+
+import io
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from tests.damage.faults import change_text
+from tests.damage.supervised import DAMAGED, OURS, SupervisedCluster
+from tests.operations.backup.drill import run_utl
+from tests.releases import stored_data
+from tests.releases.surface import RELEASES
+from tests.support.groups import installed_program
+from tests.support.programs import Kind
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+
+ROOT = Path(__file__).parents[2]
+# This release does not open the data of a cluster of version 3.7.
+OF_ETCD_3_6 = "71f7abd"
+OFTEN = "--scrub-period=300ms"
+
+
+@pytest.mark.parametrize(
+    "release",
+    [*(pytest.param(one, marks=pytest.mark.slow) for one in RELEASES[:-1]), RELEASES[-1]],
+    ids=lambda path: path.name,
+)
+def test_recorded_directory_is_healthy(release: Path, tmp_path: Path) -> None:
+    stored_data.unpack(release / "files.tar.xz", tmp_path)
+    (tmp_path / "data").rename(tmp_path / "m1")
+    check_verifies(tmp_path / "m1")
+    cluster = SupervisedCluster(tmp_path, 1, OFTEN)
+    try:
+        cluster.launch(cluster.members[0])
+        check_no_alarm(cluster)
+    finally:
+        cluster.stop()
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+@pytest.mark.slow
+@pytest.mark.external
+def test_release_changes_the_directory_in_between(release: Path, tmp_path: Path) -> None:
+    earlier, rng = extracted(release.name, tmp_path / "source"), Random(1)
+    cluster = SupervisedCluster(tmp_path, 1)
+    (member,), usual_flags = cluster.members, cluster.flags
+
+    def compact() -> None:
+        revision = cluster.write([pb.PutRequest(key=b"compacted")])
+        cluster.call(pb.CompactionRequest(revision=revision, physical=True))
+
+    def defragment() -> None:
+        cluster.call(pb.DefragmentRequest())
+
+    def churn() -> None:
+        cluster.churn(rng)
+
+    def allow_downgrade() -> None:
+        if release.name == OF_ETCD_3_6:
+            cluster.attempt(pb.DowngradeRequest(action="ENABLE", version="3.6"))
+            cluster.wait(lambda: cluster.versions() == ["3.6.0"])
+            cluster.settle()
+
+    def run(kind: Kind, *steps: Callable[[], None]) -> None:
+        cluster.replace_kind(member, kind)
+        cluster.flags = (*usual_flags, OFTEN) if kind is OURS else usual_flags
+        cluster.start_member(member)
+        for step in steps:
+            step()
+        rng.choice((cluster.kill, cluster.stop_member))(member)
+
+    try:
+        run(earlier, cluster.fill)
+        for steps in ((), (churn,), (compact,), (defragment,), (churn, compact, defragment, churn)):
+            run(OURS, lambda: check_no_alarm(cluster), churn, allow_downgrade)
+            run(earlier, *steps, cluster.check_whole)
+            check_verifies(tmp_path / member.name)
+        # The records that the release has written are protected from the first pass on.
+        run(earlier, lambda: cluster.put(b"unprotected"))
+        run(OURS, lambda: check_no_alarm(cluster), cluster.settle)
+        change_text(cluster.database(member), cluster.acknowledged[b"unprotected"])
+        run(OURS, lambda: cluster.wait(lambda: cluster.metric(member, DAMAGED)))
+    finally:
+        cluster.stop()
+
+
+def extracted(release: str, directory: Path) -> Kind:
+    """Return the server of a release, from the sources in the history of the repository."""
+    archive = subprocess.run(
+        [installed_program("git"), "archive", release, "etcdpy"], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip(f"the repository has no commit {release}")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
+        for entry in filter(tarfile.TarInfo.isfile, tar):
+            (directory / entry.name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / entry.name).write_bytes(tar.extractfile(entry).read())
+    variables = (f"PYTHONPATH={directory}", "PYTHONDONTWRITEBYTECODE=")  # it is started several times
+    return Kind(release, ("env", *variables, sys.executable, "-P", "-m", "etcdpy"))
+
+
+def check_no_alarm(cluster: SupervisedCluster) -> None:
+    """Check two passes: the first adds the missing checksums, and the second relies on them."""
+    (member,) = cluster.members
+    cluster.wait_for_passes(member, 2)
+    assert not cluster.metric(member, DAMAGED), member.log_tail()
+    assert "damage" not in member.log_path.read_text().replace(str(cluster.directory), "")
+    assert not cluster.restarts
+
+
+def check_verifies(data: Path) -> None:
+    done = run_utl("verify", data)
+    assert done.code == 0, done.output + done.errors

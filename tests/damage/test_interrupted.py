@@ -1,0 +1,90 @@
+"""A member is killed at each step of its repair, and still has every entry that it has acknowledged."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import signal
+import sys
+import threading
+from typing import TYPE_CHECKING
+
+import grpc
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from tests.damage import killed_at
+from tests.damage.faults import change_text
+from tests.damage.supervised import OURS, SupervisedCluster
+from tests.support.client import Client
+from tests.support.programs import Kind
+from tests.support.waiting import eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from etcdpy.testing.cluster import ClusterMember
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+def test_kill_at_each_step_loses_no_write(tmp_path: Path) -> None:
+    """Only the leader and the damaged member get the new writes. After the kill, the leader is lost too."""
+    with SupervisedCluster(tmp_path, 3, "--scrub-period=500ms") as cluster:
+        cluster.fill()
+        cluster.keep_whole_log()
+        for step, is_deleted in zip(killed_at.STEPS, itertools.cycle((False, True))):
+            leader = cluster.leader()
+            victim, behind = cluster.followers()
+            value = cluster.put(b"target")
+            cluster.settle()
+            cluster.kill(behind)
+            cluster.put(b"only on two members", [leader])
+            cluster.kill(victim)
+            cluster.repair_log(victim).unlink(missing_ok=True)
+            if is_deleted:
+                cluster.database(victim).unlink()
+            else:
+                change_text(cluster.database(victim), value)
+            with writing(cluster, leader, step):
+                repair_until(step, cluster, victim)
+            cluster.kill_all()
+            cluster.launch(victim)
+            cluster.launch(behind)
+            cluster.check_whole()
+            cluster.start_member(leader)
+            assert not cluster.restarts
+        cluster.check_whole()
+
+
+def repair_until(step: str, cluster: SupervisedCluster, member: ClusterMember) -> None:
+    """Run a damaged member until it is killed before a step."""
+    cluster.replace_kind(member, Kind("killed", (sys.executable, "-P", killed_at.__file__, step)))
+    cluster.launch(member)
+    cluster.replace_kind(member, OURS)
+    eventually(lambda: not member.is_running)
+    assert member.process.poll() == -signal.SIGKILL, member.log_tail()
+
+
+@contextlib.contextmanager
+def writing(cluster: SupervisedCluster, member: ClusterMember, step: str) -> Iterator[None]:
+    """Add keys in a thread. A write that is not acknowledged may or may not be applied."""
+    has_ended = threading.Event()
+
+    def write() -> None:
+        with Client(member.endpoint) as client:
+            for key in (f"added/{step}/{number}".encode() for number in range(1000)):
+                with contextlib.suppress(grpc.RpcError):
+                    client.call(pb.PutRequest(key=key, value=key), 0.3)
+                    cluster.acknowledged[key] = key
+                if has_ended.wait(0.05):
+                    return
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
