@@ -123,7 +123,7 @@ class Image:
     def _claim(self, number: int, count: int) -> int:
         """Mark pages as used, and return the offset of the first."""
         if PAGE.unpack_from(self.content(number))[0] != number:
-            raise Misnumbered(f"page {number} has another number")
+            raise Unsound(f"page {number} has another number")
         claimed = set(range(number, number + count))
         _require(not claimed & self._used, f"page {number} is used twice")
         self._used |= claimed

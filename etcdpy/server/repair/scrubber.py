@@ -75,16 +75,21 @@ class Scrubber:
 
     def _run(self, backend: Backend) -> Steps:
         rows_max = min(STEP_ROWS, self._member.scheduler.rows_max)
-        self._has_view = True
         try:
+            self._has_view = True
             for _ in backend.check_free_pages():
                 yield []
+            self._has_view = False
+            for _ in backend.check_table_pages():
+                yield []
+            self._has_view = True
             with backend.view() as view:
                 yield from check_small_buckets(view, backend.explain, rows_max)
         except READ_ERRORS as error:
             cause = backend.explain(error)
             if isinstance(cause, BackendCorrupt):  # otherwise too many views are open
                 yield [Finding(str(cause))]
+                return  # LMDB may abort if it scans a bad page
         self._has_view = False
         yield []  # so that `_step` checks whether the next step may write
         yield from CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums).steps()

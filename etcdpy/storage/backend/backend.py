@@ -16,12 +16,12 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from time import perf_counter
-from typing import Self
+from typing import Final, Self
 
 import lmdb
 
 from etcdpy.storage.backend.batch import Batch
-from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TABLE_NAMES, TERM, Bucket
 from etcdpy.storage.backend.committer import Committer, Done, ignore, write_batch, write_in_parts
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.defragmenter import Defragmenter
@@ -43,11 +43,13 @@ from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
-from etcdpy.storage.backend.structure import check_free_pages
+from etcdpy.storage.backend.structure import TableCheck, check_free_pages
 from etcdpy.storage.backend.transaction import Transaction
 from etcdpy.storage.backend.volume import Spare
 
 CallSoon = Callable[[Callable[[], None]], object]
+# Leaves per step of `check_table_pages`. Each may lead to a hundred pages of large values.
+CHECKED_LEAVES: Final = 8
 
 
 class Backend(Layers):
@@ -492,6 +494,23 @@ class Backend(Layers):
                 yield from check_free_pages(PageFile(self.database.descriptor, view.txn_id))
             except (BadPages, OSError) as error:
                 raise damaged(self.path, str(error)) from error
+
+    def check_table_pages(self) -> Iterator[None]:
+        """Check the pages of all tables in steps, with no view open between them. Raises BackendCorrupt."""
+        for name in TABLE_NAMES:
+            start: bytes | None = b""
+            while start is not None:
+                try:
+                    with (
+                        self.view() as view,
+                        TableCheck(self.database.descriptor, txn_id=view.txn_id) as check,
+                    ):
+                        start = check.check_part(name, start, CHECKED_LEAVES)
+                except BadPages as error:
+                    raise damaged(self.path, str(error)) from error
+                except OSError:  # no address space or descriptor is left for a second map of the file
+                    return
+                yield None
 
     def observe_file(self, observer: Callable[[Database], None]) -> None:
         """Call `observer` with the current file now, and again after each flush and defragmentation."""

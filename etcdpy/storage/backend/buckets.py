@@ -67,6 +67,7 @@ DIGESTED: Final[tuple[Bucket, ...]] = tuple(
 
 # The LMDB database for the tails of keys that are too long for LMDB (see `long_keys`). It is not a bucket.
 TAILS_NAME: Final = b"tails"
+TABLE_NAMES: Final[tuple[bytes, ...]] = (*[NAMES[bucket] for bucket in Bucket], TAILS_NAME)
 
 CONSISTENT_INDEX: Final = b"consistent_index"
 TERM: Final = b"term"

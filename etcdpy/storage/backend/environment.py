@@ -18,7 +18,7 @@ import lmdb
 
 from etcdpy.foundation.fsync import NO_ROOM, sync_path
 from etcdpy.storage.backend.address_space import fit_map
-from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TAILS_NAME, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TABLE_NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.errors import (
     BackendCorrupt,
@@ -120,10 +120,9 @@ class Database:
 
     def _open_tables(self, *, may_create: bool) -> list[Any]:
         """Open all tables in one transaction, which writes nothing unless a table is created."""
-        names = [*[NAMES[bucket] for bucket in Bucket], TAILS_NAME]
         try:
             with self.env.begin(write=True) as txn:
-                return [self.env.open_db(name, txn=txn, create=may_create) for name in names]
+                return [self.env.open_db(name, txn=txn, create=may_create) for name in TABLE_NAMES]
         except lmdb.NotFoundError as error:
             raise damaged(self.path, "a table is missing") from error
 

@@ -1,7 +1,8 @@
 """Check the trees and the free list of an LMDB file, without LMDB.
 
 LMDB trusts its pages, and crashes or returns wrong rows if they are damaged. `check_structure` reads the
-whole file. `check_free_pages` reads only LMDB's own pages, and also works while the file is being written.
+whole file. `check_free_pages` reads only LMDB's own pages, and also works while the file is being written,
+as does `TableCheck.check_part`.
 """
 
 import mmap
@@ -87,13 +88,16 @@ class TableCheck:
 
     Args:
         on_read: called with the number of bytes that were checked since its last call.
+        txn_id: the transaction of an open view, whose state is to be checked. By default, the last one.
 
     Attributes:
         tables: the descriptor of each table, by name.
     """
 
-    def __init__(self, descriptor: int, on_read: Callable[[int], None] = _ignore) -> None:
-        self._file = file = PageFile(descriptor)
+    def __init__(
+        self, descriptor: int, on_read: Callable[[int], None] = _ignore, txn_id: int | None = None
+    ) -> None:
+        self._file = file = PageFile(descriptor, txn_id)
         file.check_length()
         self._data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         self._page_bytes = file.page_bytes
@@ -116,13 +120,17 @@ class TableCheck:
 
     def check_table(self, name: bytes) -> None:
         """Check one of `tables`."""
+        self.check_part(name, b"", 0)
+
+    def check_part(self, name: bytes, start: bytes, leaves_max: int) -> bytes | None:
+        """Check up to `leaves_max` leaves (0 for all) from `start`. Return the next start, if any."""
         try:
-            if len(self.tables[name]) != TABLE.size:
+            if len(self.tables.get(name, b"")) != TABLE.size:
                 raise BadPages("its descriptor cannot be read")
             _, flags, _, _, _, _, rows, root = TABLE.unpack(self.tables[name])
             if flags:
                 raise BadPages(f"it has flags {flags:#x}")
-            self._check_tree(root, rows, None)
+            return self._check_tree(root, rows, None, start=start, leaves_max=leaves_max)
         except BadPages as error:
             raise BadPages(f"table {name.decode(errors='replace')}: {error}") from error
 
@@ -133,18 +141,29 @@ class TableCheck:
             pass
 
     def _check_tree(
-        self, root: int, rows: int, tables: dict[bytes, bytes] | None, *, is_numbered: bool = False
-    ) -> None:
-        """Check one tree.
+        self,
+        root: int,
+        rows: int,
+        tables: dict[bytes, bytes] | None,
+        *,
+        is_numbered: bool = False,
+        start: bytes = b"",
+        leaves_max: int = 0,
+    ) -> bytes | None:
+        """Check one tree, or a part of it as `check_part` does.
 
         Args:
             tables: receives the table descriptors of the main tree. None for other trees.
             is_numbered: whether the keys are numbers in native byte order, as in the free list.
         """
-        found = 0
+        found = leaves = 0
         pending: list[tuple[int, bytes, bytes | None]] = [] if root == NO_PAGE else [(root, b"", None)]
         while pending:
             number, low, high = pending.pop()
+            if high is not None and high <= start:
+                continue
+            if 0 < leaves_max <= leaves and low > start:
+                return low
             page = self._visit(number, 1)
             _, _, flags, lower, _ = PAGE.unpack_from(page)
             if flags not in (BRANCH, LEAF) or not PAGE.size < lower <= len(page) or lower % 2:
@@ -153,15 +172,16 @@ class TableCheck:
             try:
                 if flags == LEAF:
                     self._check_leaf(page, offsets, low, high, tables, is_numbered)
-                    found += len(offsets)
+                    found, leaves = found + len(offsets), leaves + 1
                 else:
                     pending += _children(page, offsets, low, high, is_numbered)
                     self._on_read(self._unreported_pages * self._page_bytes)
                     self._unreported_pages = 0
             except struct.error as error:
                 raise BadPages("a row is outside its page") from error
-        if found != rows:
+        if found != rows and not start:
             raise BadPages(f"a table has {found} rows instead of {rows}")
+        return None
 
     def _check_leaf(
         self,

@@ -202,6 +202,8 @@ class MemoryBackend(Tables):
         """Return no steps, because a simulated database has no pages."""
         return []
 
+    check_table_pages = check_free_pages
+
     def set_consistent(self, index: int, term: int) -> None:
         self.consistent_index = index
         self.consistent_term = term

@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable
+from itertools import chain
 from pathlib import Path
 
 import lmdb
@@ -79,7 +80,7 @@ def test_no_false_alarm_while_the_store_changes(disk: Disk, tmp_path: Path, seed
         for _ in range(25):
             act(disk, chance)
         backend = disk.backend
-        for _ in backend.check_free_pages():
+        for _ in chain(backend.check_free_pages(), backend.check_table_pages()):
             act(disk, chance)
         for findings in CrossCheck(backend, backend.explain, 2).steps():
             assert findings == []

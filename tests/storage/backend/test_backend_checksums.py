@@ -1,5 +1,6 @@
 """A changed, missing or stale row is noticed by whoever reads it, and an earlier release's writes are not."""
 
+import os
 from itertools import pairwise
 
 import lmdb
@@ -164,3 +165,24 @@ def test_writes_without_checksums_are_no_damage_and_old_checksums_still_count(pa
         with pytest.raises(DamagedRecord):
             list(backend.items(Bucket.KEY))
         backend.close()
+
+
+def test_a_walk_in_steps_visits_every_page_while_the_file_changes(reopen):
+    backend = reopen()
+    for number in range(RECORDS + 1, RECORDS + 150):
+        backend.put(
+            Bucket.KEY, encode_revision(number), b"mark %04d;" % number + bytes(900 + number % 2 * 4000)
+        )
+    backend.flush_sync()
+    for step, _ in enumerate(backend.check_table_pages()):
+        backend.delete(Bucket.KEY, encode_revision(step + 1))
+        backend.put(Bucket.INDEX, b"%d" % step, bytes(700))
+        backend.flush_sync()
+    backend.defragment(lambda _: None)  # leaves one copy of each record
+    data, size = backend.path.read_bytes(), backend.database.page_bytes
+    for number in range(RECORDS + 1, RECORDS + 150, 3):
+        page = data.index(b"mark %04d;" % number) // size * size
+        os.pwrite(backend.database.descriptor, bytes([data[page] ^ 1]), page)
+        with pytest.raises(BackendCorrupt, match="wrong page number"):
+            list(backend.check_table_pages())
+        os.pwrite(backend.database.descriptor, data[page : page + 1], page)
