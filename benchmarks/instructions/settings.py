@@ -38,6 +38,7 @@ FLAGS = (
     "--backend-batch-interval=1h",
     "--backend-batch-limit=1000000",
     "--snapshot-count=1000000",
+    "--scrub-period=0",
     "--warning-apply-duration=1h",
     "--warning-unary-request-duration=1h",
 )
