@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
 
-SEEDS, TURNS = sized(10, 30), 4000
+SEEDS, TURNS = sized(10, 30), 5000
 # The rarest events take dozens of seeds, so only the full form waits for them.
 MISSING_EVENTS_MAX = sized(len(run.EVENTS) // 3, 0)
 FULL_SEEDS, FULL_TURNS = 2000, 10_000
