@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage.backend import Backend, Bucket
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually
@@ -77,8 +78,11 @@ def test_the_check_compares_all_members_and_finds_a_changed_value(
         changed_id = cluster.id_of(changed)
         cluster.stop_member(changed)
         database = tmp_path / changed.name / "member" / "snap" / "db"
-        assert OLD_VALUE in database.read_bytes()
-        database.write_bytes(database.read_bytes().replace(OLD_VALUE, OLD_VALUE.upper()))
+        # With a matching checksum, or the member would notice the change itself and be repaired.
+        backend = Backend.open(database)
+        [(record, data)] = [row for row in backend.items(Bucket.KEY) if OLD_VALUE in row[1]]
+        backend.put(Bucket.KEY, record, data.replace(OLD_VALUE, OLD_VALUE.upper()))
+        backend.close()
         cluster.start_member(changed)
         cluster.write_and_compact()
         eventually(lambda: leads_and(cluster.alarmed))
