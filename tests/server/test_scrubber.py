@@ -9,6 +9,8 @@ from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Bucket
 from tests.server.three_members import ThreeMembers
 
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
+
 
 def test_damage_is_found_by_the_next_pass() -> None:
     cluster = ThreeMembers(scrub_period_s=5.0, auto_maintenance=False)
@@ -35,7 +37,6 @@ def test_period_zero_turns_it_off() -> None:
     assert [process.runtime.background.scrubber.ended_at for process in cluster.processes] == [0, 0, 0]
 
 
-@pytest.mark.patches
 def test_no_checksum_is_added_beside_a_staged_entry() -> None:
     cluster = ThreeMembers(scrub_period_s=5.0)
     process = cluster.elect()
