@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.errors import FINDINGS_MAX, Finding
 
-FINDINGS_MAX: Final = 1000
 # The peer port's routes for a member's `Health`, and for requesting its database.
 DAMAGE_PATH: Final = "/etcdpy/damage"
 REPAIR_PATH: Final = "/etcdpy/repair"

@@ -24,7 +24,7 @@ class Unsound(Exception):
 
 
 class Misnumbered(Unsound):
-    """A page has the wrong number in its header, or a free page is in use. Reads depend on neither."""
+    """A free page is in use, or listed twice. No read depends on that."""
 
 
 @dataclass(frozen=True)

@@ -5,8 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.damage import FINDINGS_MAX
-from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.errors import FINDINGS_MAX, Finding
 from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
 from etcdpy.storage.backend import BackendCorrupt
 from etcdpy.storage.backend.errors import READ_ERRORS

@@ -34,7 +34,7 @@ from etcdpy.state.mvcc.compaction_hash import (
     page_digest,
     record_digest,
 )
-from etcdpy.state.mvcc.errors import CorruptStore, Finding
+from etcdpy.state.mvcc.errors import FINDINGS_MAX, CorruptStore, Finding
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     describes,
@@ -69,7 +69,6 @@ NOTHING_COMPACTED: Final = -1
 TAIL_ROWS_PER_LINK: Final = 8
 # Maximum pages of links that are sorted together as one window. At 1,000 links per page, that is 18 MB.
 WINDOW_RUNS_MAX: Final = 1024
-FINDINGS_MAX: Final = 1000
 
 
 class Compaction:

@@ -1,6 +1,9 @@
 """Errors of the multi-version store."""
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+# The number of findings that are kept. One bad page can affect thousands of keys.
+FINDINGS_MAX: Final = 1000
 
 
 class Finding(NamedTuple):
