@@ -1,8 +1,8 @@
 """Read entries back from an open log, for followers that need entries that are no longer in memory.
 
 A log may contain several entries with the same index, and the last one wins. The log therefore tracks where
-each run of consecutive entries starts, and drops the runs that later entries replace. Only entries appended
-since the log was opened can be read.
+each run of consecutive entries starts, and drops the runs that later entries replace. Only entries after the
+snapshot at which the log was opened can be read.
 
 Another thread may append at the same time. Only committed and saved entries may be read, because only their
 runs never change.

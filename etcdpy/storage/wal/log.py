@@ -221,7 +221,7 @@ class Log:
         self._unsynced = False
 
     def entry_reader(self) -> EntryReader:
-        """Return a reader for the entries appended since the log was opened. Any thread may use it."""
+        """Return a reader for the entries that were recovered or appended. Any thread may use it."""
         return EntryReader(self._files, self.directory, self._runs)
 
     def forget_entries(self) -> None:
@@ -312,7 +312,7 @@ class Log:
         assert scan.record.crc is not None, f"{scan.path} has no CRC record"
         self._offset, self._crc = scan.record.offset, scan.record.crc
         self._metadata, self._hard_state = recovered.metadata, recovery.hard_state_bytes
-        self.last_index = recovery.last_index
+        self.last_index, self._runs = recovery.last_index, recovery.runs
         with self._final_errors():
             if scan.torn:  # keep a copy for the operator
                 recovered.repaired = scan.path.with_name(scan.path.name + ".broken")

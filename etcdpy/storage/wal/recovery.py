@@ -17,6 +17,7 @@ from google.protobuf.message import DecodeError, Message
 
 from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.wire.entry_head import TAG_TYPE, read_entry_head
+from etcdpy.storage.wal.entry_reader import Runs
 from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord
 from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
 from etcdpy.storage.wal.segment import contiguous_end, list_segments
@@ -87,7 +88,8 @@ class SegmentScan:
         torn: whether a torn write must be removed at that position.
     """
 
-    def __init__(self, path: Path, data: bytes, crc: int | None, *, newest: bool) -> None:
+    def __init__(self, name: SegmentName, path: Path, data: bytes, crc: int | None, *, newest: bool) -> None:
+        self.name = name
         self.path = path
         self.record = RecordReader(data, crc)
         self.torn = False
@@ -119,19 +121,24 @@ def scan_segments(files: Files, directory: Path, names: Sequence[SegmentName]) -
     crc: int | None = None
     for name in names:
         path = directory / str(name)
-        scan = SegmentScan(path, files.read(path), crc, newest=name == names[-1])
+        scan = SegmentScan(name, path, files.read(path), crc, newest=name == names[-1])
         yield scan
         crc = scan.record.crc
 
 
 class Recovery:
-    """Collects the entries and hard state written after a snapshot, one segment at a time."""
+    """Collects the entries and hard state written after a snapshot, one segment at a time.
+
+    Attributes:
+        runs: where the entries of `encoded` are in the files.
+    """
 
     def __init__(self, snapshot: SnapshotRecord) -> None:
         self.metadata: bytes | None = None
         self.hard_state: raft_pb2.HardState | None = None
         self.hard_state_bytes = b""
         self.encoded: list[bytes] = []
+        self.runs = Runs()
         self._terms: list[int] = []
         self._snapshot = snapshot
         self._snapshot_found = False
@@ -147,7 +154,7 @@ class Recovery:
         """Read one segment. Segments must be passed in name order."""
         self._path = scan.path
         head = [_METADATA, RecordKind.CRC]
-        record = scan.record
+        record, crc_before = scan.record, 0
         while scan.advance():
             self._offset = record.start
             kind = record.kind
@@ -155,6 +162,8 @@ class Recovery:
                 raise self._corrupt(f"a {kind.name} record where the segment must have {expected.name}")
             if kind is _ENTRY:
                 self._read_entry(record.body)
+                if self.encoded:
+                    self.runs.add(self.last_index, self.last_index, scan.name, record.start, crc_before)
             elif kind is _STATE:
                 self._read_state(record.body)
             elif kind is RecordKind.SNAPSHOT:
@@ -163,6 +172,7 @@ class Recovery:
                 self._read_metadata(record.body)
             else:
                 assert kind is RecordKind.CRC, f"no reader for {kind}"  # the scan has already verified it
+            crc_before = record.crc or 0
         if head:
             raise CorruptRecord(scan.path, record.offset, "the header of the segment is incomplete")
 
@@ -212,9 +222,7 @@ class Recovery:
         terms = self._terms
         if position < 0:
             # This entry overwrites all later indexes, including those after the snapshot.
-            terms.clear()
-            self.encoded.clear()
-            self._term_at_snapshot = term if position == -1 else 0
+            self._drop_entries(term if position == -1 else 0)
             return
         if position > len(terms):
             raise MissingEntries(self._path, f"entry {index} follows {self.last_index}")
@@ -257,9 +265,13 @@ class Recovery:
         self._snapshot_found = True
         if self._term_at_snapshot != record.term:
             # The snapshot came from the leader and replaced a conflicting log.
-            self._terms.clear()
-            self.encoded.clear()
-            self._term_at_snapshot = record.term
+            self._drop_entries(record.term)
+
+    def _drop_entries(self, term_at_snapshot: int) -> None:
+        self._terms.clear()
+        self.encoded.clear()
+        self.runs.clear()
+        self._term_at_snapshot = term_at_snapshot
 
 
 def _decode(kind: type[_Message], path: Path, offset: int, body: bytes) -> _Message:

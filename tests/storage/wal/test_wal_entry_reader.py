@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from etcdpy.storage.wal import EntryUnavailable, Log, RealFiles
+from etcdpy.proto.raft_pb2 import Entry, HardState
+from etcdpy.storage.wal import EntryUnavailable, Log, RealFiles, SnapshotRecord
 from etcdpy.storage.wal.entry_reader import RUN_BYTES
 
 
@@ -42,6 +43,29 @@ def test_the_last_entry_written_for_each_index_is_read(log, seed):
     for low in (1, *rng.sample(range(1, len(expected)), 5)):
         high = rng.randint(low, len(expected))
         assert read(log, low, high) == expected[low - 1 : high]
+
+
+@pytest.mark.parametrize("snapshot_term", [1, 2], ids=["own snapshot", "received snapshot"])
+def test_a_reopened_log_reads_the_entries_after_its_snapshot(log, snapshot_term):
+    def write(first, last, term):
+        datas = [Entry(Term=term, Index=index, Data=bytes(30_000)) for index in range(first, last + 1)]
+        datas = [entry.SerializeToString() for entry in datas]
+        for index, data in enumerate(datas, first):
+            log.append([(index, data)], HardState(term=term, commit=1).SerializeToString(), sync=False)
+        return datas
+
+    snapshot = SnapshotRecord(5, snapshot_term, b"")
+    write(1, 10, 1)
+    log.append_snapshot_record(snapshot)
+    expected = write(6, 40, 2)[:24] + write(30, 50, 3)
+    log.close()
+    log, _ = Log.open(log.directory, snapshot)
+    expected += write(51, 52, 3)
+    for low in range(6, 53):
+        assert read(log, low, 52) == expected[low - 6 :]
+    with pytest.raises(EntryUnavailable, match="entry 5 is not in the log"):
+        read(log, 5, 6)
+    log.close()
 
 
 def test_entries_before_a_received_snapshot_are_not_read(log):
