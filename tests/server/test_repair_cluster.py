@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.raft.messages import ConfChange, ConfChangeType
+from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
 from etcdpy.server.errors import Damaged
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
@@ -35,7 +35,7 @@ class Cluster(ThreeMembers):
     """Three members that have flushed `KEYS`, each with the value 1."""
 
     def __init__(self, **settings: Any) -> None:
-        settings |= {"snapshot_count": 100_000, "auto_compaction_retention": "0", "pre_vote": True}
+        settings = {"snapshot_count": 100_000, "auto_compaction_retention": "0", "pre_vote": True} | settings
         super().__init__(strict_reconfig_check=False, **settings)
         leader = self.elect()
         for key in KEYS:
@@ -120,6 +120,26 @@ def test_a_damaged_leader_hands_over() -> None:
     cluster.await_repair()
     assert cluster.elect() is not leader
     cluster.put(leader, b"a", b"2")
+
+
+def test_a_failed_hand_over_is_repeated() -> None:
+    cluster = Cluster(auto_maintenance=False)
+    leader = cluster.roles[0]
+    cluster.is_held = lambda message: message.type is MessageType.TIMEOUT_NOW
+    damage_record(leader, b"a")
+    cluster.run_for(3)
+    assert leader.member.is_leader
+    cluster.is_held = lambda _: False
+    cluster.run_until(lambda: not leader.member.is_leader)
+
+
+def test_a_source_that_fails_is_replaced_by_another() -> None:
+    cluster = Cluster()
+    _, damaged, failing = cluster.roles
+    with patch.object(failing.peer_api, "open_snapshot", side_effect=OSError("no space")) as opened:
+        halt(damaged)
+        cluster.await_repair()
+    opened.assert_called()
 
 
 @pytest.mark.parametrize("is_repaired", [True, False])
@@ -261,9 +281,61 @@ def test_a_damaged_member_with_the_longest_log_leads_until_it_can_hand_over(is_u
     assert [value(one, b"a") for one in (damaged, healthy)] == [b"2", b"2"]
 
 
+def test_a_halted_member_can_lead_although_it_has_not_applied_a_configuration_change() -> None:
+    cluster = Cluster(auto_maintenance=False)
+    leader, damaged, healthy = cluster.roles
+    halt(damaged)
+    cluster.disconnect(healthy, leader, damaged)
+    add = pb.MemberAddRequest(peerURLs=["http://10.0.1.1:2380"], isLearner=True)
+    leader.run_pending(leader.api.change_members, add, lambda _: None)
+    cluster.run_until(lambda: bool(leader.node.conf_state.learners))
+    cluster.put(leader, b"a", b"2")
+    cluster.processes.remove(leader)
+    leader.machine.crash()
+    cluster.reconnect()
+    cluster.run_until(lambda: healthy.member.is_leader and value(healthy, b"a") == b"2")
+
+
 def test_a_halted_member_asks_for_a_check_at_its_next_start() -> None:
     cluster = Cluster(auto_maintenance=False)
     with patch.object(SimDatabases, "check_at_next_start") as check:
         halt(cluster.roles[1])
         cluster.run_for(0.3)
     check.assert_called_with("an index entry is damaged")
+
+
+def lag(cluster: Cluster, process: Process, puts: int = 30) -> None:
+    """Let a member miss some writes. It stays disconnected."""
+    cluster.disconnect(process, *cluster.others(process))
+    for number in range(puts):
+        cluster.put(cluster.roles[0], b"%d" % number, bytes(200))
+
+
+def test_damaged_members_that_have_restarted_send_their_log_to_the_healthy_one() -> None:
+    cluster = Cluster()
+    first, second, healthy = cluster.roles
+    lag(cluster, healthy)
+    first, second = cluster.restart(first), cluster.restart(second)
+    cluster.run_until(lambda: any(one.node.first_index > 30 for one in (first, second)))
+    follower, leader = sorted((first, second), key=lambda one: one.member.is_leader)
+    leader.run_pending(leader.node.transfer_leader, follower.machine.id)  # a leader evicts no entries
+    cluster.run_until(lambda: follower.member.is_leader)
+    damage_record(first, b"a")
+    damage_record(second, b"b")
+    cluster.reconnect()
+    cluster.await_repair()
+
+
+def test_damaged_members_serve_if_the_healthy_one_cannot_catch_up() -> None:
+    cluster = Cluster(snapshot_count=20, max_wals=1)
+    leader, follower, healthy = cluster.roles
+    cluster.disconnect(healthy, leader, follower)
+    damage_record(leader, b"a")
+    damage_record(follower, b"b")
+    cluster.run_until(lambda: leader.member.state.damage.is_last_copy)
+    lag(cluster, healthy, 100)
+    cluster.reconnect()
+    cluster.run_for(10)
+    for process in (leader, follower):
+        assert "no healthy member" in obstacle(process)
+        cluster.put(process, b"c", b"2")

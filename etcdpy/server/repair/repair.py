@@ -57,7 +57,9 @@ class Repair:
         self.received: Snapshot | None = None
         self._source = 0
         self._failed_sources: list[int] = []  # the latest is last
-        self._found: tuple[float, int] | None = None  # the time and the applied index when damage was found
+        # The index that a source must have applied, and since when. It does not follow each applied entry,
+        # because then all other members would seem to be behind.
+        self._wanted: tuple[float, int] | None = None
         self._poll_at = self._received_at = 0.0
 
     @property
@@ -72,7 +74,7 @@ class Repair:
             self._databases.drop_damaged()
         self._was_short_of_disk = member.is_short_of_disk
         if not member.state.damage.is_found:
-            self.obstacle, self._found = "", None
+            self.obstacle, self._wanted = "", None
             self._stop_pulling()
         elif not self._has_log():  # what this member acknowledges would be lost at its next start
             member.fail("cannot repair the database", wal.WalError("the log was removed too"))
@@ -80,20 +82,20 @@ class Repair:
             self._maybe_install(self.received, now)
         elif now >= self._poll_at and not self._is_polling:
             self._is_polling = True
-            self._found = self._found or (now, self._oldest_index())
+            self._wanted = self._wanted or (now, self._oldest_index())
             if member.state.damage.is_halted and len(member.state.membership) > 1:
                 # Otherwise a restarted member would use a damaged index until a pass finds the damage again.
                 self._databases.check_at_next_start(member.state.damage.findings[0].reason)
-            self._calls.fetch_health(self._found[1], self._polled)
+            self._calls.fetch_health(self._wanted[1], self._polled)
 
     def _polled(self, reports: Mapping[int, Health | None]) -> None:
         member, damage = self._member, self._member.state.damage
         self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
-        if member.is_stopped or not damage.is_found or self.received is not None or self._found is None:
+        if member.is_stopped or not damage.is_found or self.received is not None or self._wanted is None:
             return
         health = {member_id: state for member_id, state in reports.items() if state is not None}
         sources = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
-        if not sources and Health.BEHIND in health.values() and member.clock() < self._found[0] + CATCH_UP_S:
+        if not sources and Health.BEHIND in health.values() and member.clock() < self._wanted[0] + CATCH_UP_S:
             return
         damage.is_last_copy = all(state >= Health.DAMAGED for state in health.values())
         self._maybe_hand_over(health)
@@ -149,7 +151,8 @@ class Repair:
             self._source = min(sources, key=lambda one: (failed.get(one, -1), one == member.leader_id))
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
-        self.is_pulling = True
+        if not self.is_pulling:
+            self.is_pulling, self._wanted = True, (member.clock(), self._oldest_index())
         member.state.lessor.demote()  # a leader that could not hand over would miss revocations
         self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
 
