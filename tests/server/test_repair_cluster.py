@@ -10,6 +10,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
+from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.errors import Damaged
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
@@ -279,6 +280,20 @@ def test_a_damaged_member_with_the_longest_log_leads_until_it_can_hand_over(is_u
     cluster.await_repair()
     assert cluster.elect() is healthy
     assert [value(one, b"a") for one in (damaged, healthy)] == [b"2", b"2"]
+
+
+def test_a_leader_without_a_database_does_not_set_the_cluster_version() -> None:
+    """It does not know the current version, or whether a downgrade is under way."""
+    cluster = Cluster()
+    leader, follower, other = cluster.roles
+    cluster.processes.remove(other)
+    other.machine.crash()
+    with patch.object(VersionMonitor, "tick") as tick:
+        for process in (leader, follower):
+            cluster.restart(process, is_unreadable=True)
+        cluster.run_until(lambda: cluster.leader() is not None)
+        cluster.run_for(1)
+    tick.assert_not_called()
 
 
 def test_a_halted_member_can_lead_although_it_has_not_applied_a_configuration_change() -> None:
