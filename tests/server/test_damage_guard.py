@@ -25,6 +25,7 @@ from tests.support.waiting import wait_until
 
 KV, MAINTENANCE = "/etcdserverpb.KV/", "/etcdserverpb.Maintenance/"
 ALL = {"key": b"a", "range_end": b"z"}
+JSON_B, JSON_C = '{"key": "Yg=="}', '{"key": "Yw=="}'
 LOST = (Code.DATA_LOSS, "etcdserver: the record at revision 3 is damaged (key 'b')")
 SERVING = health_pb2.HealthCheckResponse.SERVING
 
@@ -56,9 +57,10 @@ class Scene(Client):
         assert (await received(stream)).created
         return stream
 
-    async def http_status(self, path):
+    async def http_status(self, path, body=""):
         reader, writer = await asyncio.open_connection(*address(self.server).split(":"))
-        writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        head = f"{'POST' if body else 'GET'} {path} HTTP/1.1\r\nHost: localhost\r\n"
+        writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
         line = await reader.readline()
         writer.close()
         await writer.wait_closed()
@@ -120,6 +122,7 @@ async def test_the_last_copy_fails_only_the_reads_that_need_the_damaged_record(t
         for method in ("Hash", "HashKV"):
             assert (await scene.expect_error(MAINTENANCE + method))[0] == Code.DATA_LOSS
         assert (await scene.keys(key=b"c"), await scene.keys(keys_only=True, **ALL)) == (b"c", b"abc")
+        assert [await scene.http_status("/v3/kv/range", body) for body in (JSON_B, JSON_C)] == [500, 200]
         assert await scene.readiness() == {True}
 
         # No failed read holds back the compaction, which removes the record.
@@ -231,6 +234,8 @@ async def test_a_member_with_healthy_peers_sends_its_clients_away(tmp_path):
             for path in (KV + "Range", KV + "Put", "/etcdserverpb.Lease/LeaseGrant", MAINTENANCE + "HashKV"):
                 assert await scene.expect_error(path) == refusal
             assert await scene.readiness() == {False}
+            for path in ("/v3/kv/range", "/console/versions"):
+                assert await scene.http_status(path, JSON_C) == 503
             assert await scene.http_status("/metrics") == 200
             status = pb.StatusResponse.FromString(await scene.call(MAINTENANCE + "Status"))
             assert status.errors == ["etcdserver: damaged database: the record at revision 3 is damaged"]
