@@ -422,9 +422,9 @@ async def start(
         _tracing_type()
         log.info("distributed tracing setup enabled")
     backup = _backup(config, log)
+    bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
     try:
-        bootstrap.check_data_directory(config, log)
         tls = _peer_tls(config, log)
         has_data = bootstrap.has_data(config)
         local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None

@@ -128,8 +128,7 @@ def _check_directories(config: Config, found: Findings) -> None:
     if config.wal_dir is not None:
         _check_writable("--wal-dir", where.wal_dir, found)
     bootstrap.check_is_usable(where)
-    if where.snap_dir.is_dir():
-        bootstrap.check_data_directory(config, Logger.silent())
+    bootstrap.check_data_directory(config, Logger.silent())
 
 
 def _check_backup(config: Config, found: Findings) -> None:

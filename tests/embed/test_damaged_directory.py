@@ -155,6 +155,7 @@ def test_database_with_empty_pages_is_refused(directory: Path) -> None:
 def test_directory_of_a_go_member_is_refused_and_not_changed(directory: Path) -> None:
     with (directory / "member" / "snap" / "db").open("wb") as file:
         write_file(file, {b"meta": list})
+    (directory / "member" / "lock").unlink()  # etcd has none
     before = {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
     command = f"etcdpyutl import --from={directory} --data-dir="
     with pytest.raises(DataDirectoryError, match=f"data directory of a Go member.*{re.escape(command)}"):

@@ -181,7 +181,7 @@ def check_data_directory(config: Config, log: Logger) -> None:
         DataDirectoryError: the directory contains a Go member's data. Nothing in it has been changed.
     """
     where = layout(config)
-    for directory in (where.data_dir, where.data_dir / "member", where.snap_dir):
+    for directory in filter(os.path.isdir, (where.data_dir, where.data_dir / "member", where.snap_dir)):
         mode = directory.stat().st_mode
         if stat.S_IMODE(mode) & 0o777 != PRIVATE_MODE:
             error = (
@@ -189,11 +189,10 @@ def check_data_directory(config: Config, log: Logger) -> None:
                 'recommended permission is "-rwx------" to prevent possible unprivileged access to the data'
             )
             log.warn("check file permission", error=error)
-    try:
-        with where.backend.open("rb") as file:
-            head = file.read(HEAD_BYTES)
-    except FileNotFoundError:
+    if not os.access(where.backend, os.R_OK):  # missing, or reported when it is locked or opened
         return
+    with where.backend.open("rb") as file:
+        head = file.read(HEAD_BYTES)
     if bolt.is_database(head):
         log_flags = f" --from-wal-dir={config.wal_dir} --wal-dir=NEW_WAL_DIR" if config.wal_dir else ""
         raise DataDirectoryError(
