@@ -59,6 +59,8 @@ def test_rejected_proposals_and_forms_get_v2_errors(tmp_path: Path, monkeypatch:
                     "index": 0,
                 }
                 assert await response.json() == expected
+        async with session.put("/v2/keys" + "/deep" * 100, data={"value": "x"}) as response:
+            assert response.status == 201
         async with session.put("/v2/keys" + "/a" * 101, data={"value": "x"}) as response:
             assert (response.status, (await response.json())["errorCode"]) == (400, 210)
         form = {"Content-Type": "application/x-www-form-urlencoded"}

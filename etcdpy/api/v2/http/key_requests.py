@@ -50,7 +50,7 @@ def parse(method: str, raw_path: str, query: str, body: str, now_ns: int) -> Key
     # Normalize before adding the root, so that `..` cannot escape the clients' subtree.
     key = posixpath.normpath("/" + unquote(raw_path.removeprefix(PREFIX)).lstrip("/"))
     path = KEYS_ROOT + key.rstrip("/")
-    if path.count("/") > DEPTH_MAX:
+    if key.count("/") > DEPTH_MAX:
         raise V2Error(V2Code.INVALID_FORM, f"a key may have {DEPTH_MAX} components at most")
     request = Request(Method=method, Path=path)
     request.PrevIndex = form.number("prevIndex", V2Code.INDEX_NOT_A_NUMBER)
