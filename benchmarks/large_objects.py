@@ -1,7 +1,8 @@
 """Measures one member with gigabytes of pods: starts, memory, updates, lists and maintenance.
 
-    python -m benchmarks.large_objects --gigabytes 30 [STEP ...] [--memory-share 0.25]
+    python -m benchmarks.large_objects --gigabytes 30 [STEP ...]
 
+After the step `limit_memory`, the member has memory for only a share of its file. Steps may be repeated.
 The default steps need little more disk than the store. `defragment`, `save`, `join` and `backup` each need
 room for up to two more copies. During each step, other clients renew a lease, read a key and call `/livez`.
 Meanwhile the benchmark writes and syncs one page at a time: `disk_sync_ms`, its longest wait, shows what
@@ -46,12 +47,13 @@ LIMITS = {"start_s": 2, "own_mib": 500, "renew_wait_ms": 250, "lost_share": 0.1,
 class Store:
     """A member with pods in namespaces of 96 MB. The steps are its methods without arguments."""
 
-    def __init__(self, scene: Scene, gigabytes: float, seconds: float) -> None:
+    def __init__(self, scene: Scene, gigabytes: float, seconds: float, memory_share: float) -> None:
+        self._memory_share = memory_share
         self._scene, self._seconds, self._kind = scene, seconds, scene.kinds[0]
         self._namespaces = math.ceil(gigabytes * 1e9 / POD_BYTES / NAMESPACE_PODS)
         self._pods = {"prefix": POD_PREFIX, "namespaces": self._namespaces, "value": POD_BYTES}
         self._pods["keys"] = self._namespaces * NAMESPACE_PODS
-        self._updated = 0
+        self._updated = self._listed = 0
         scene.start(*FLAGS, cluster=MixedCluster(scene.directory, [self._kind]))
         self._cluster, self._member = scene.cluster, scene.cluster.members[0]
         self._file = scene.directory / self._member.name / "member/snap/db"
@@ -63,15 +65,16 @@ class Store:
                 run_loadgen(self._member.endpoint, "batch", connections=1, **self._pods, **amount)
         return figures
 
-    def limit_memory(self, share: float) -> None:
+    def limit_memory(self) -> Figures:
         """Restart the member in a cgroup whose memory, with the page cache, is a share of the file."""
         self._cluster.stop_member(self._member)
         with self._file.open("rb") as file:  # cached pages would still be charged to the old cgroup
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        group = self._scene.resources.enter_context(memory_group(int(share * self._file.stat().st_size)))
+        limit_bytes = int(self._memory_share * self._file.stat().st_size)
+        group = self._scene.resources.enter_context(memory_group(limit_bytes))
         self._scene.resources.callback(self._cluster.stop)  # only an empty cgroup can be removed
         self._member.command_prefix = ("sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs"))
-        self._start()
+        return self._start()
 
     def restart(self) -> Figures:
         self._cluster.stop_member(self._member)
@@ -83,12 +86,15 @@ class Store:
         return figures
 
     def list(self) -> Figures:
-        """List each namespace once, in pages."""
+        """List one namespace after another, in pages, for as long as a run of updates takes."""
+        first, ends_at = self._listed, time.monotonic() + self._seconds
         with self._measured() as figures:
-            for number in range(self._namespaces):
-                pods = {"prefix": f"{POD_PREFIX}namespace-{number:02}/", "keys": NAMESPACE_PODS}
-                run_loadgen(self._member.endpoint, "pages", count=1, callers=1, connections=1, **pods)
-        return figures
+            while time.monotonic() < ends_at:
+                prefix = f"{POD_PREFIX}namespace-{self._listed % self._namespaces:02}/"
+                amount = {"keys": NAMESPACE_PODS, "count": 1, "callers": 1, "connections": 1}
+                run_loadgen(self._member.endpoint, "pages", prefix=prefix, **amount)
+                self._listed += 1
+        return figures | {"rate": (self._listed - first) * NAMESPACE_PODS / figures["took_s"]}
 
     def compact(self) -> Figures:
         """Compare the rate of updates during a compaction with the rates before and after it."""
@@ -219,7 +225,7 @@ def memory_group(limit_bytes: int) -> Iterator[Path]:
     try:
         limit = group / ("memory.limit_in_bytes" if is_v1 else "memory.max")
         if not limit.exists():
-            raise RuntimeError(f"--memory-share needs the memory controller for the cgroups below {parent}")
+            raise RuntimeError(f"limit_memory needs the memory controller for the cgroups below {parent}")
         limit.write_text(str(limit_bytes))
         yield group
     finally:
@@ -232,30 +238,26 @@ def main() -> int:
     add("steps", nargs="*", metavar="STEP", default=STEPS, help=f"default: {' '.join(STEPS)}")
     add("--gigabytes", type=float, required=True, help="of values")
     add("--seconds", type=float, default=10, help="of each run of updates (%(default)s)")
-    add("--memory-share", type=float, help="limit the member's memory to this share of its file")
+    add("--memory-share", type=float, default=0.25, help="of the file, for limit_memory (%(default)s)")
     add("--candidate", default="etcdpy", help="etcdpy, etcd, or the path of a server")
     add("--directory", help="directory for the data")
     add("--save", metavar="NAME", help="write benchmarks/results/NAME.json")
     options = parser.parse_args()
-    if unknown := sorted(set(options.steps) - {*STEPS, *COPYING_STEPS}):
+    if unknown := sorted(set(options.steps) - {*STEPS, *COPYING_STEPS, "limit_memory"}):
         parser.error(f"unknown steps: {', '.join(unknown)}")
-    if any(
-        one is not None and one <= 0 for one in (options.gigabytes, options.seconds, options.memory_share)
-    ):
+    if min(options.gigabytes, options.seconds, options.memory_share) <= 0:
         parser.error("--gigabytes, --seconds and --memory-share must be positive")
     steps = []
     with ExitStack() as resources:
         name = resources.enter_context(tempfile.TemporaryDirectory("", "etcdpy-bench-", options.directory))
         scene = Scene(candidate_kind(options.candidate), Path(name).absolute(), 1, resources)
-        store = Store(scene, options.gigabytes, options.seconds)
+        store = Store(scene, options.gigabytes, options.seconds, options.memory_share)
         for step in ("fill", *options.steps):
             figures = getattr(store, step)()
             above = [name for name, limit in LIMITS.items() if figures.get(name, 0) > limit]
             rounded = json.loads(json.dumps(figures), parse_float=lambda text: round(float(text), 3))
             steps.append({"step": step, **rounded, "above_limit": above})
             print(json.dumps(steps[-1]), file=sys.stderr, flush=True)
-            if step == "fill" and options.memory_share:
-                store.limit_memory(options.memory_share)
     sizes = {"gigabytes": options.gigabytes, "memory_share": options.memory_share}
     report({"machine": machine(), **sizes, "steps": steps}, options.save)
     return 1 if any(step["above_limit"] for step in steps) else 0
