@@ -3,7 +3,8 @@
 Holding an LMDB read transaction open would prevent page reuse until the slowest receiver finishes. Only the
 small buckets are therefore copied from a single view. The records of the `key` bucket are read in steps, and
 each step reads the latest state. This is consistent because later writes only append records and compactions
-are paused. The records are read twice, because the header must state the file's size and last page ID.
+are paused. The header must state the file's size and last page ID, so a first pass reads the records' sizes.
+The second pass reads the records, and compares each with its checksum before it is encoded.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from etcdpy.server.snapshots.contents import describe, meta_rows
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, READ_ERRORS, Bucket
+from etcdpy.storage.backend.outlines import read_outlines
 from etcdpy.storage.backend.reader import AFTER
 
 if TYPE_CHECKING:
@@ -137,7 +139,7 @@ class OpenSnapshot:
         self._keep(self._builder.add(meta_rows(described, self.head.conf_state, self.version)))
         self._keep(self._builder.end_bucket(NAMES[Bucket.META]))
         builder = self._builder.fork(encode=False)
-        for rows in self._record_lists():
+        for rows in _row_lists(self._read_outlines):
             builder.add(rows)
             self._records += len(rows)
             yield len(rows)
@@ -149,16 +151,12 @@ class OpenSnapshot:
         self._copied.append(pages)
         self.copied_bytes += len(pages)
 
-    def _record_lists(self) -> Iterator[list[Row]]:
-        """Yield the records in batches. No view stays open between batches, so defragmentation can run."""
-        store, start = self._store, b""
-        while True:
-            with store.backend.view() as view:
-                rows = view.sized_page(Bucket.KEY, start, self._end, store.rows_max, STEP_BYTES)
-            if not rows:
-                return
-            yield rows
-            start = rows[-1][0] + AFTER
+    def _read_outlines(self, start: bytes) -> list[Row]:
+        return read_outlines(self._store.backend.database, start, self._end, self._store.rows_max)
+
+    def _read_records(self, start: bytes) -> list[Row]:
+        with self._store.backend.view() as view:
+            return view.sized_page(Bucket.KEY, start, self._end, self._store.rows_max, STEP_BYTES)
 
     @property
     def records_page(self) -> int:
@@ -171,7 +169,7 @@ class OpenSnapshot:
         yield from self._copied
         builder, records = self._builder.fork(encode=True), 0
         try:
-            for rows in self._record_lists():
+            for rows in _row_lists(self._read_records):
                 records += len(rows)
                 yield builder.add(rows)
         except READ_ERRORS as error:
@@ -189,6 +187,14 @@ class OpenSnapshot:
             raise SnapshotAborted(self.error.reason, self.error.damage)
         if self._store.backend.failure is not None:
             raise SnapshotAborted(str(self._store.backend.failure))
+
+
+def _row_lists(read: Callable[[bytes], list[Row]]) -> Iterator[list[Row]]:
+    """Yield all rows in batches. No view stays open between batches, so defragmentation can run."""
+    start = b""
+    while rows := read(start):
+        yield rows
+        start = rows[-1][0] + AFTER
 
 
 class SnapshotReader:

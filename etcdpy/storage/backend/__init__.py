@@ -30,6 +30,7 @@ Read `layers` first, then `backend`.
     environment     creating, locking and mapping the file; `file_check` checks it for damage first
     structure       a check of all pages, without LMDB
     reader          consistent views and scans
+    outlines        the sizes of records, without reading their values
     long_keys       keys beyond LMDB's limit of 511 bytes
     checksums       checks of records and small buckets; `seal` stores what they need
     tally           the size that counts toward the quota

@@ -17,8 +17,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import chain
-from operator import add, lt, sub
 from struct import pack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -210,6 +208,7 @@ class _Tree:
         self._flags = flags
         self._fill_bytes = pages.page_bytes * 9 // 10 - HEADER_BYTES
         self._leaf: list[Row] = []
+        self._last_key = b""  # of the encoded leaves
         self._levels: list[_Branch] = []
 
     def add(self, rows: list[Row]) -> None:
@@ -234,10 +233,8 @@ class _Tree:
         rows, offsets = self._leaf, _offsets(self._leaf)
         if self._levels or HEADER_BYTES + offsets[-1] > self._pages.page_bytes // 4:
             return BUCKET_HEADER.pack(self.finish(), 0)
-        table, parts = _encode_elements(self._flags, rows, offsets, [0, len(rows)])
-        return b"".join(
-            [BUCKET_HEADER.pack(INLINE_ROOT, 0), HEADER.pack(0, LEAF, len(rows), 0), table, *parts]
-        )
+        parts = _encode_leaf(self._flags, rows, b"")
+        return b"".join([BUCKET_HEADER.pack(INLINE_ROOT, 0), HEADER.pack(0, LEAF, len(rows), 0), *parts])
 
     def finish(self) -> int:
         """Write the unfinished pages and return the page id of the root."""
@@ -251,13 +248,12 @@ class _Tree:
     def _write_leaves(self, rows: list[Row], offsets: list[int], cuts: list[int]) -> None:
         """Write one leaf for the rows between each pair of consecutive `cuts`."""
         pages = self._pages
-        table, parts = _encode_elements(self._flags, rows, offsets, cuts) if pages.encode else (b"", [])
         start = 0
         for end in cuts[1:]:
-            content = parts and [
-                table[start * ELEMENT_BYTES : end * ELEMENT_BYTES],
-                *parts[2 * start : 2 * end],
-            ]
+            content: list[bytes] = []
+            if pages.encode and rows:
+                content = _encode_leaf(self._flags, rows[start:end], self._last_key)
+                self._last_key = rows[end - 1][0]
             page_id = pages.write(LEAF, end - start, offsets[end] - offsets[start], content)
             self._add_child(0, rows[start][0] if rows else b"", page_id)
             start = end
@@ -312,37 +308,29 @@ def _offsets(rows: list[Row]) -> list[int]:
     return offsets
 
 
-def _encode_elements(
-    flags: int, rows: list[Row], offsets: list[int], cuts: list[int]
-) -> tuple[bytes, list[bytes]]:
-    """Return the leaf element table for the rows up to the last cut, and a flat list of keys and values.
-
-    Built-in functions do the per-row work, which is several times faster than a Python loop.
-    """
-    parts = list(chain.from_iterable(rows))
-    keys, count = parts[::2], cuts[-1]
-    assert all(map(lt, [b"", *keys], keys)), f"a key after {keys[0]!r} is empty or out of order"
-    sizes = list(map(len, parts[: 2 * count]))
-    if (longest := max(sizes[::2], default=0)) > KEY_BYTES_MAX:
-        start_text = max(keys[:count], key=len)[:20].decode(errors="replace")
-        raise KeyTooLong(
-            f"the name {start_text!r}... has {longest} bytes, and etcd's format allows {KEY_BYTES_MAX}: "
-            "delete the user or role with that name"
-        )
-    assert offsets[count] <= VALUE_BYTES_MAX, f"{offsets[count]} bytes at once"
-    # Each element stores the distance to its key. In the leaf [start, end), that distance for element i spans
-    # end - i elements and i - start records. `shifts` holds the part that does not depend on i.
-    shifts: list[int] = []
-    start = 0
-    for end in cuts[1:]:
-        shifts += [(start + end) * ELEMENT_BYTES - offsets[start]] * (end - start)
-        start = end
-    table = [flags] * (4 * count)
-    step = 2 * ELEMENT_BYTES
-    table[1::4] = map(add, shifts, map(sub, offsets, range(0, count * step, step)))
-    table[2::4] = sizes[::2]
-    table[3::4] = sizes[1::2]
-    return pack(f"<{len(table)}I", *table), parts
+def _encode_leaf(flags: int, rows: list[Row], previous: bytes) -> list[bytes]:
+    """Return a leaf's element table, followed by its keys and values. All keys must be after `previous`."""
+    parts = [b""]
+    table: list[int] = []
+    distance = len(rows) * ELEMENT_BYTES  # from an element to its key
+    for key, value in rows:
+        assert key > previous, f"the key after {previous!r} is empty or out of order"
+        if len(key) > KEY_BYTES_MAX:
+            raise KeyTooLong(
+                f"the name {key[:20].decode(errors='replace')!r}... has {len(key)} bytes, and etcd's format "
+                f"allows {KEY_BYTES_MAX}: delete the user or role with that name"
+            )
+        previous = key
+        table.append(flags)
+        table.append(distance)
+        table.append(len(key))
+        table.append(len(value))
+        parts.append(key)
+        parts.append(value)
+        distance += len(key) + len(value) - ELEMENT_BYTES
+    assert distance <= VALUE_BYTES_MAX, f"{distance} bytes in one leaf"
+    parts[0] = pack(f"<{len(table)}I", *table)
+    return parts
 
 
 def _encode_branch(children: list[tuple[bytes, int]]) -> list[bytes]:

@@ -1,0 +1,95 @@
+"""Read the *outlines* of records: their keys and sizes, which are all that a snapshot's layout needs.
+
+py-lmdb reads every page of a value even if only its length is wanted. The sizes are in the leaves, which are
+less than a hundredth of a file with large values, so this module reads the leaves itself. It does not compare
+checksums, so an outline must be confirmed by reading its record.
+"""
+
+import os
+import struct
+from bisect import bisect_right
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from etcdpy.storage.backend.buckets import NAMES, Bucket
+from etcdpy.storage.backend.environment import Database
+from etcdpy.storage.backend.errors import damaged
+from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
+from etcdpy.storage.backend.long_keys import Row
+from etcdpy.storage.backend.structure import TABLE
+
+# A step ends after the leaf with which it reaches one of these limits.
+LEAVES_MAX: Final = 64
+VALUE_BYTES_MAX: Final = 8 << 20
+# LMDB's own limit.
+_DEPTH_MAX: Final = 32
+_PAGE_BYTES: Final[int] = PAGE.size
+_NODE_BYTES: Final[int] = NODE.size
+
+
+def read_outlines(database: Database, start: bytes, end: bytes, rows_max: int) -> list[Row]:
+    """Return the first flushed records of [start, end), with zeros for values. Raises BackendCorrupt."""
+    rows: list[Row] = []
+    zeros: dict[int, bytes] = {}
+    previous, total_bytes = b"", 0
+    try:
+        with database.view() as view:
+            file_bytes = database.size_bytes
+            root: int = TABLE.unpack(view.read(NAMES[Bucket.KEY], b""))[7]
+            for leaves, page in enumerate(() if root == NO_PAGE else _leaves(database, root, start, 1), 1):
+                for place in range(_node_count(page)):
+                    key, node = _key_at(page, place), _node_at(page, place)
+                    size = _read_u16(page, node) | _read_u16(page, node + 2) << 16
+                    if key <= previous or size > file_bytes:
+                        raise BadPages("a record is out of order or too large")
+                    previous = key
+                    if key >= end or len(rows) == rows_max:
+                        return rows
+                    if rows or key >= start:
+                        value = zeros.get(size)
+                        if value is None:
+                            value = zeros[size] = bytes(size)
+                        rows.append((key, value))
+                        total_bytes += size
+                if rows and (leaves >= LEAVES_MAX or total_bytes >= VALUE_BYTES_MAX):
+                    break
+    except (BadPages, IndexError, struct.error, OSError, OverflowError) as error:
+        raise damaged(database.path, "a page of its records cannot be read") from error
+    return rows
+
+
+def _leaves(database: Database, number: int, start: bytes, depth: int) -> Iterator[bytes]:
+    """Yield the leaves below a page in order, from the one that would contain `start`."""
+    page = os.pread(database.descriptor, database.page_bytes, number * database.page_bytes)
+    stored_number, _, flags, _, _ = PAGE.unpack_from(page)
+    if stored_number != number or flags not in (BRANCH, LEAF) or depth > _DEPTH_MAX:
+        raise BadPages(f"page {number} is not a part of a table")
+    if flags == LEAF:
+        yield page
+        return
+    count = _node_count(page)
+    # The key of a branch's first child is not valid.
+    for place in range(bisect_right(range(1, count), start, key=partial(_key_at, page)), count):
+        low, middle, high, _ = NODE.unpack_from(page, _node_at(page, place))
+        yield from _leaves(database, low | middle << 16 | high << 32, start, depth + 1)
+
+
+# The layout is that of `PAGE` and `NODE`. Compiled code reads single fields much faster than `struct` does.
+
+
+def _node_count(page: bytes) -> int:
+    return (_read_u16(page, _PAGE_BYTES - 4) - _PAGE_BYTES) // 2
+
+
+def _node_at(page: bytes, place: int) -> int:
+    return _read_u16(page, _PAGE_BYTES + 2 * place)
+
+
+def _key_at(page: bytes, place: int) -> bytes:
+    start = _node_at(page, place) + _NODE_BYTES
+    return page[start : start + _read_u16(page, start - 2)]
+
+
+def _read_u16(page: bytes, at: int) -> int:
+    return page[at] | page[at + 1] << 8

@@ -1,0 +1,53 @@
+"""Outlines have the keys and sizes of the records, and a damaged page gives an error."""
+
+import random
+from contextlib import suppress
+
+import pytest
+
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.storage.backend.outlines import read_outlines
+from etcdpy.storage.backend.reader import AFTER
+
+
+@pytest.fixture
+def backend(tmp_path):
+    backend = Backend.open(tmp_path / "db", sync=False)
+    yield backend
+    backend.abandon()
+
+
+def outlines(backend, start=b"", end=b"\xff", rows_max=1000):
+    found = []
+    while rows := read_outlines(backend.database, start, end, rows_max):
+        assert len(rows) <= rows_max
+        found += [(key, len(value)) for key, value in rows]
+        start = rows[-1][0] + AFTER
+    return found
+
+
+def test_outlines_match_the_records(backend):
+    assert not outlines(backend)
+    rng = random.Random(1)
+    rows = [(b"%017d" % number, bytes(rng.choice((0, 50, 1900, 1900, 2100)))) for number in range(2000)]
+    backend.append(Bucket.KEY, [*rows, (b"large", bytes(70_000))])
+    for key, _ in rng.sample(rows, 700):
+        backend.delete(Bucket.KEY, key)
+    backend.flush_sync()
+    for start, end, rows_max in [(b"", b"\xff", 1000), (rows[500][0], rows[900][0], 1), (b"m", b"z", 7)]:
+        expected = [(key, len(value)) for key, value in backend.items(Bucket.KEY, start, end)]
+        assert outlines(backend, start, end, rows_max) == expected
+
+
+def test_a_damaged_leaf_raises_nothing_but_backend_corrupt(backend):
+    backend.append(Bucket.KEY, [(b"%03d" % number, b"value") for number in range(10)])
+    data, page_bytes = backend.path.read_bytes(), backend.database.page_bytes
+    leaf = data.index(b"000value") // page_bytes * page_bytes
+    with backend.path.open("r+b", buffering=0) as file:
+        for place in [*range(leaf, leaf + 40), *range(leaf + page_bytes - 60, leaf + page_bytes)]:
+            file.seek(place)
+            file.write(bytes([data[place] ^ 0xFF]))
+            with pytest.raises(BackendCorrupt) if place < leaf + 8 else suppress(BackendCorrupt):
+                outlines(backend)
+            file.seek(place)
+            file.write(data[place : place + 1])
