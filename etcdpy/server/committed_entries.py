@@ -24,6 +24,7 @@ from etcdpy.server.proposals import Result
 from etcdpy.server.scheduler import SLICE_S
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
+from etcdpy.storage.backend.disk_wait import DiskWait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -127,12 +128,14 @@ class CommittedEntries:
         damage = member.state.damage
         if damage.is_found and (damage.is_halted or self._background.repair.is_pulling):
             return False
-        started_at, first_index = member.clock(), member.applied_index
+        started_at, first_index, wait = member.clock(), member.applied_index, DiskWait()
         try:
             while waiting and self.rows_left > 0 and self._apply(waiting[0]):
                 entry = waiting.popleft()
                 member.applied_index = entry.index
                 member.applied_term = entry.term
+                if wait.is_long():
+                    self.rows_left = 0
         except Exception as error:
             if not member.report_damage(error):
                 raise

@@ -30,6 +30,7 @@ from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.errors import ServerError, UnreadableResponse
 from etcdpy.state.lease import LeaseError
 from etcdpy.state.mvcc import CorruptStore, MvccError
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.errors import damaged
 
 if TYPE_CHECKING:
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
 # one. Long steps would also delay forwarded lease renewals: a renewal needs several event loop iterations on
 # two members, and each iteration runs one step while those members apply the entry.
 STAGED_ROWS_MAX: Final = 256
+# A deleted key counts as this many rows if its value is returned, because that may be read from the disk.
+PREVIOUS_VALUE_ROWS: Final = 8
 
 
 class Signal(Enum):
@@ -103,8 +106,9 @@ class SteppedWrite:
         if self._is_staged:
             self._store.switch_view()
             rows_max = min(rows_max, STAGED_ROWS_MAX)
+        wait = DiskWait()
         try:
-            while not (self.needs_flush or (self._may_pause and self.rows >= rows_max)):
+            while not (self.needs_flush or (self._may_pause and (self.rows >= rows_max or wait.is_long()))):
                 step = next(steps)
                 if isinstance(step, int):
                     self.rows += step
@@ -175,7 +179,7 @@ class SteppedWrite:
         for delete in deletes:
             if delete.range_end and rows <= store.rows_max:
                 found = store.count_rows(delete.key, delete.range_end, store.rows_max + 1 - rows)
-                rows += found
+                rows += found * PREVIOUS_VALUE_ROWS if delete.prev_kv else found
                 yield found + 1
         if rows <= store.rows_max:
             self._may_pause = False

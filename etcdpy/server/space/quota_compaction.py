@@ -19,6 +19,7 @@ from etcdpy.server.space.actions import Action
 from etcdpy.server.space_report import has_room
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
 
@@ -81,7 +82,7 @@ class HistorySearch:
 
     def step(self, rows_max: int) -> bool:
         """Read a page of links and their records. Return whether there are more."""
-        backend, start_bytes = self.store.backend, self.freed_bytes
+        backend, start_bytes, wait = self.store.backend, self.freed_bytes, DiskWait()
         rows, next_start = backend.page(
             Bucket.LINKS, self._position, encode_main(self.last_revision + 1), rows_max
         )
@@ -93,7 +94,7 @@ class HistorySearch:
             marked_bytes = self._marks[-1][1] if self._marks else 0
             if self.freed_bytes - marked_bytes > self._enough_bytes // MARKS:
                 self._marks.append((self._revision, self.freed_bytes))
-            if self.freed_bytes - start_bytes > STEP_BYTES:
+            if self.freed_bytes - start_bytes > STEP_BYTES or wait.is_long():
                 next_start = revision + AFTER
                 break
         self._position = next_start or b""

@@ -54,6 +54,7 @@ from etcdpy.state.mvcc.records import (
     main_of,
 )
 from etcdpy.storage.backend import Backend, Bucket, DamagedRecord
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.reader import AFTER
 
@@ -102,6 +103,7 @@ class Compaction:
         self._has_hash = not is_resumed
         self._unlinked: dict[bytes, bytes] = {}  # for each key, the revision of its newest damaged link
         self._read_bytes = 0  # size of the records read in the current step
+        self._wait = DiskWait()
         self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
         self._position: bytes | None = b""  # start of the next window in LINKS
@@ -111,11 +113,14 @@ class Compaction:
 
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
-        self._rows_max, self._read_bytes = limit, 0
+        self._rows_max, self._read_bytes, self._wait = limit, 0, DiskWait()
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
         self._digests = []
         return has_more
+
+    def _is_step_over(self) -> bool:
+        return self._read_bytes > PAGE_BYTES or self._wait.is_long()
 
     def _run(self) -> Iterator[bool]:
         if self._is_resumed:
@@ -166,7 +171,7 @@ class Compaction:
             links, self._position = self._backend.page(_LINKS, self._position, self._end, self._rows_max)
             replaced: list[bytes] = []
             for revision, link in links:
-                if self._read_bytes > PAGE_BYTES:
+                if self._is_step_over():
                     yield True
                 entry = split_link(link)[0]
                 if self._is_replaced(entry, revision):
@@ -213,7 +218,7 @@ class Compaction:
             # The checksums list the records, and unlike the records they can be scanned past damage.
             sums, position = self._backend.page(_SUMS, position, self._end, self._rows_max)
             for record, _ in sums:
-                if self._read_bytes > PAGE_BYTES:
+                if self._is_step_over():
                     yield True
                 newer = self._unlinked.get(record_key(self._peek(record) or b""), b"")
                 if record[:REVISION_BYTES] < newer and not self._is_damaged(record):
@@ -234,7 +239,7 @@ class Compaction:
                     self._digests.append(record_digest(record, data))
                 self._remove(record)
             count += 1
-            if count >= self._rows_max or self._read_bytes > PAGE_BYTES:
+            if count >= self._rows_max or self._is_step_over():
                 break
         return count > 0
 
@@ -244,7 +249,7 @@ class Compaction:
         links, position = backend.page(_LINKS, start, end, self._rows_max)
         kept_tombstones = encode_main(self.revision)
         for revision, _ in links:
-            if self._read_bytes > PAGE_BYTES:
+            if self._is_step_over():
                 return revision
             backend.delete(_LINKS, revision)
             if revision < kept_tombstones:

@@ -121,8 +121,8 @@ class RangeReader:
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
         """Run one step and return the next chunk of serialized key-values, which may be empty.
 
-        A non-empty chunk has `keys_max` keys (0 means `rows_max`), unless it is the last one or reaches
-        `bytes_max`. The last keys are returned by the step that sets `at_end`.
+        A non-empty chunk has `keys_max` keys (0 means `rows_max`), unless it is the last one, reaches
+        `bytes_max` or has waited for the disk. The last keys are returned by the step that sets `at_end`.
 
         Raises:
             Compacted: the read has delayed a compaction for too long.

@@ -27,6 +27,7 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_mai
 from etcdpy.storage.backend import NAMES, BackendCorrupt, BackendError, Bucket, DamagedRecord, Reader
 from etcdpy.storage.backend.buckets import DIGESTED
 from etcdpy.storage.backend.checksums import record_sum
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.errors import READ_ERRORS
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK
@@ -144,11 +145,12 @@ class CrossCheck:
         self, bucket: int, rows: list[Row], start: bytes, check: Callable[[bytes, bytes], None]
     ) -> bytes | None:
         """Check rows until the step has read enough. Return the first key that is left, or None."""
+        wait = DiskWait()
         for key, value in rows:
             if key < start or not key:
                 self._found.append(Finding(f"the bucket {NAMES[Bucket(bucket)].decode()} is out of order"))
                 continue
-            if self._read_rows > 4 * self._rows_max or self._read_bytes > PAGE_BYTES:
+            if self._read_rows > 4 * self._rows_max or self._read_bytes > PAGE_BYTES or wait.is_long():
                 return key
             start = key + AFTER
             self.rows += 1

@@ -13,6 +13,7 @@ from etcdpy.state.mvcc.store import Store
 from etcdpy.state.mvcc.values import STEP_BYTES
 from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
@@ -32,6 +33,7 @@ class UsageScan:
         self._page_rows = STEP_RECORDS
         self._records_left = 0
         self._bytes_left = 0
+        self._wait = DiskWait()
         # The key that is being measured, and the entry of its next older record.
         self._key = b""
         self._older: bytes | None = None
@@ -43,7 +45,7 @@ class UsageScan:
     def step(self, store: Store) -> bool:
         """Read about `STEP_RECORDS` records or `STEP_BYTES` bytes. Return whether work remains."""
         self._records_left = records_max = min(STEP_RECORDS, store.rows_max)
-        self._bytes_left = STEP_BYTES
+        self._bytes_left, self._wait = STEP_BYTES, DiskWait()
         # Below this revision, compaction keeps at most one record per key.
         compacted = encode_main(store.compact_revision + 1)
         if self._older is not None and (not self._finish_key(store, compacted) or self._is_step_over()):
@@ -65,7 +67,7 @@ class UsageScan:
         return self._position is not None
 
     def _is_step_over(self) -> bool:
-        return self._records_left <= 0 or self._bytes_left <= 0
+        return self._records_left <= 0 or self._bytes_left <= 0 or self._wait.is_long()
 
     def _start_key(self, store: Store, key: bytes, entry: bytes, compacted: bytes) -> None:
         self._key = key

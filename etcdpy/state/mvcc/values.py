@@ -10,6 +10,7 @@ from typing import Final
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
+from etcdpy.storage.backend.disk_wait import DiskWait
 
 _KEY: Final = Bucket.KEY.value
 
@@ -72,16 +73,19 @@ class Values:
     def read_many(
         self, entries: list[bytes], bytes_max: int = STEP_BYTES, *, kept: bool = True
     ) -> list[bytes]:
-        """Return the KeyValues of live index entries, stopping once their total size reaches `bytes_max`.
+        """Return the KeyValues of live index entries, up to `bytes_max` or a long wait for the disk.
 
         Args:
             kept: whether to cache them.
         """
         kvs = []
+        wait = DiskWait()
         for entry in entries:
             data = self._cache.get(entry)
             if data is None:
                 data = self._load(entry, kept)
+                if wait.is_long():
+                    bytes_max = 0
             kvs.append(data)
             bytes_max -= len(data)
             if bytes_max <= 0:

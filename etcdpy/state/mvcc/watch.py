@@ -28,6 +28,7 @@ from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, EmptyWatchRange, Watch
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
 from etcdpy.storage.backend import READ_ERRORS
+from etcdpy.storage.backend.disk_wait import DiskWait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -280,17 +281,23 @@ class WatchHub:
     ) -> None:
         self.pending_revisions += 1
         encoder = EventEncoder(self._store.previous)
+        wait = DiskWait()
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
+            fields: list[bytes] = []
             try:
-                fields = [encoder.encode(position, events[position], prev_kv) for position in positions]
+                for position in positions:
+                    if prev_kv and wait.is_long():
+                        break  # a catch-up pass reads the previous values in steps
+                    fields.append(encoder.encode(position, events[position], prev_kv))
             except READ_ERRORS as error:
                 # A previous value is damaged. A catch-up pass ends these watchers after their earlier events.
                 self.explain(error)
+            if len(fields) == len(positions):
+                self._add_pending(group, revision, fields)
+            else:
                 self._close_pending()
                 self._defer(list(group.watchers), revision)
-            else:
-                self._add_pending(group, revision, fields)
 
     def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
         """Publish a revision without its events. Affected watchers read them from the store later.

@@ -15,6 +15,7 @@ from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fie
 from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.storage.backend import READ_ERRORS
+from etcdpy.storage.backend.disk_wait import DiskWait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -131,10 +132,10 @@ class HistoryPass:
         """Read one step's rows, plus an extra row to detect a revision's end. Return whether more remain."""
         rows: list[Event] = []
         self._rows = rows
-        size = 0
+        size, wait = 0, DiskWait()
         for event in islice(self._events, self._rows_max + 1):
             rows.append(event)
-            if size >= CATCH_UP_BYTES_MAX:
+            if size >= CATCH_UP_BYTES_MAX or wait.is_long():
                 return True
             size += len(event.kv)
         return len(rows) > self._rows_max
@@ -145,7 +146,7 @@ class HistoryPass:
         If the step's budget runs out, the pass ends after the revision that is being encoded.
         """
         encoder = EventEncoder(self._previous)
-        matches, matches_max = 0, MATCHES_PER_ROW * self._rows_max
+        matches, matches_max, wait = 0, MATCHES_PER_ROW * self._rows_max, DiskWait()
         for position, event in enumerate(self._rows):
             revision = event.mod_revision
             if revision > self.last:
@@ -166,6 +167,9 @@ class HistoryPass:
                     matches += len(field) >> 10
             if matches >= matches_max:
                 self.last = revision
+            elif wait.is_long():
+                yield True
+                wait = DiskWait()
         self._join_histories()
 
     def _encode(self, encoder: EventEncoder, position: int, group: WatcherGroup) -> bytes:

@@ -67,6 +67,7 @@ class Database:
         self.path = path
         self.descriptor = lock_file(path)
         self.before_close: Callable[[], None] | None = None
+        self.on_scan: Callable[[bool], None] | None = None
         self._views = 0
         self._is_retired = False
         self._views_lock = Lock()  # views may be closed by the threads that read them
@@ -175,9 +176,14 @@ class Database:
             finally:
                 txn.abort()
 
+    def set_scanning(self, is_scanning: bool) -> None:
+        """Mark the start or the end of a read in file order, which gains from read-ahead (see `warming`)."""
+        if self.on_scan is not None:
+            self.on_scan(is_scanning)
+
     def reader(self) -> Reader:
         """Return a consistent view. It must not be used after the database is closed."""
-        return Reader(self.env, self.buckets, self.tails, None, self.seal)
+        return Reader(self.env, self.buckets, self.tails, None, self.seal, self.set_scanning)
 
     def view(self) -> Reader:
         """Return a consistent view for a long read.
@@ -187,7 +193,7 @@ class Database:
         with self._views_lock:
             self._views += 1
         try:
-            return Reader(self.env, self.buckets, self.tails, self._view_closed, self.seal)
+            return Reader(self.env, self.buckets, self.tails, self._view_closed, self.seal, self.set_scanning)
         except lmdb.Error:
             self._view_closed()
             raise

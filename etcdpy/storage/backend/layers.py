@@ -101,7 +101,8 @@ class Layers:
         each page reflects the current state.
         """
         stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
-        is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not self._reader.has_long_keys
+        may_be_cut = bucket == _KEY or self._reader.has_long_keys
+        is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not may_be_cut
         next_start = stored[-1][0] + AFTER if stored and not is_short else None
         changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
         if len(changed) > rows_max:

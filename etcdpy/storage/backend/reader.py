@@ -16,6 +16,7 @@ import lmdb
 
 from etcdpy.storage.backend.buckets import DIGESTED, NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of, first_damaged, is_intact
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.errors import BackendCorrupt, DamagedRecord
 from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
 from etcdpy.storage.backend.seal import Seal, stored_seal
@@ -42,15 +43,30 @@ _PAGE_KINDS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _row_key = itemgetter(0)
 
 
+def _ignore(_is_scanning: bool) -> None:
+    """Default callback: does nothing."""
+
+
 class Reader:
     """A consistent view of all buckets.
 
     Args:
         dbs: the tables of the buckets. Records are not checked if the list ends before SUMS.
         known: the database's latest seal. If it is given, a state without a valid seal is damaged.
+        set_scanning: see `Database.set_scanning`.
     """
 
-    __slots__ = ("_closed", "_pages_in_use", "_seal", "_tails", "_txn", "dbs", "has_long_keys", "read")
+    __slots__ = (
+        "_closed",
+        "_pages_in_use",
+        "_seal",
+        "_set_scanning",
+        "_tails",
+        "_txn",
+        "dbs",
+        "has_long_keys",
+        "read",
+    )
 
     def __init__(
         self,
@@ -59,7 +75,9 @@ class Reader:
         tails: Any,
         closed: Callable[[], None] | None = None,
         known: Seal | None = None,
+        set_scanning: Callable[[bool], None] = _ignore,
     ) -> None:
+        self._set_scanning = set_scanning
         self._closed = closed
         self._txn: Any = env.begin()
         self.dbs = dbs
@@ -172,8 +190,9 @@ class Reader:
 
         Args:
             first_rows: the size of the first list. If it is 0, the lists are also limited by size in bytes.
+                Lists of records always are, and they also end after a long wait for the disk.
         """
-        is_sized = not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX
+        is_sized = bucket == _KEY or (not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX)
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
@@ -185,7 +204,11 @@ class Reader:
             size = min(first_rows, PIECE_ROWS_MAX) or PIECE_ROWS_MIN
             more = True
             while more:
-                rows: list[Row] = _take_bytes(iterator, size) if is_sized else list(islice(iterator, size))
+                rows: list[Row]
+                if is_sized:
+                    rows = self._scan(iterator, size, PIECE_BYTES_MAX, DiskWait())
+                else:
+                    rows = list(islice(iterator, size))
                 more = bool(rows) if is_sized else len(rows) == size
                 if high is not None and rows and rows[-1][0] >= high:
                     del rows[bisect_left(rows, high, key=_row_key) :]
@@ -242,11 +265,25 @@ class Reader:
         rows: list[Row] = []
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             if cursor.set_range(start) if start else cursor.first():
-                rows = _take_bytes(cursor.iternext(), rows_max, bytes_max)
+                rows = self._scan(cursor.iternext(), rows_max, bytes_max, None)
         del rows[bisect_left(rows, end, key=_row_key) :]
         if bucket == _KEY:
             self._check_records(rows, start, end, not rows)
         return rows
+
+    def _scan(self, rows: Iterator[Any], rows_max: int, bytes_max: int, wait: DiskWait | None) -> list[Row]:
+        """Return up to `rows_max` rows, stopping as soon as their values add up to `bytes_max` or more."""
+        taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
+        found: Iterator[Any] = islice(rows, rows_max)
+        self._set_scanning(True)
+        for row in found:
+            taken.append(row)
+            whole: Row = row
+            bytes_max -= len(whole[1])
+            if bytes_max <= 0 or (wait is not None and wait.is_long()):
+                break
+        self._set_scanning(False)
+        return taken
 
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
         for rows in self.pieces(bucket, start, end) if start or end is not None else self.whole(bucket):
@@ -296,19 +333,6 @@ class Reader:
             stats = [self._txn.stat(db) for db in (*self.dbs, self._tails)]
             self._pages_in_use = 2 + sum(stat[kind] for stat in stats for kind in _PAGE_KINDS)
         return self._pages_in_use
-
-
-def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES_MAX) -> list[Row]:
-    """Return up to `rows_max` rows, stopping as soon as their values add up to `bytes_max` or more."""
-    taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
-    found: Iterator[Any] = islice(rows, rows_max)
-    for row in found:
-        taken.append(row)
-        whole: Row = row
-        bytes_max -= len(whole[1])
-        if bytes_max <= 0:
-            break
-    return taken
 
 
 def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:

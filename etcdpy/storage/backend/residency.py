@@ -51,4 +51,4 @@ class Residency:
         self._is_locking = self._lock
         self._mapping = Mapping(database.path)
         self._warmer = Warmer(database.descriptor, self._mapping, self._cache_bytes)
-        database.before_close = self._warmer.stop
+        database.before_close, database.on_scan = self._warmer.stop, self._warmer.set_scanning

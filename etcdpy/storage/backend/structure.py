@@ -13,6 +13,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.file_check import (
     BRANCH,
@@ -100,6 +101,10 @@ class TableCheck:
         self._file = file = PageFile(descriptor, txn_id)
         file.check_length()
         self._data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+        if txn_id is not None:  # a member's step needs a few scattered pages
+            self._data.madvise(mmap.MADV_RANDOM)
+        self._wait = DiskWait()
+        self._has_waited = False
         self._page_bytes = file.page_bytes
         self._on_read = on_read
         self._pages = min(file.page_count, len(self._data) // file.page_bytes)
@@ -162,7 +167,7 @@ class TableCheck:
             number, low, high = pending.pop()
             if high is not None and high <= start:
                 continue
-            if 0 < leaves_max <= leaves and low > start:
+            if leaves_max and leaves and (leaves >= leaves_max or self._has_waited) and low > start:
                 return low
             page = self._visit(number, 1)
             _, _, flags, lower, _ = PAGE.unpack_from(page)
@@ -220,6 +225,7 @@ class TableCheck:
     def _visit(self, number: int, count: int) -> bytes:
         """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
         self._mark(number, count)
+        self._has_waited = self._wait.is_long()
         page = self._data[number * self._page_bytes : (number + 1) * self._page_bytes]
         if _NUMBER.unpack_from(page)[0] != number:
             raise BadPages(f"page {number} has the wrong page number")

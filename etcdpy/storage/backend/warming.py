@@ -2,8 +2,10 @@
 
 With kernel read-ahead, each page fault on the event loop reads up to megabytes of unneeded data. Without it,
 a scan reads the file one page at a time. So read-ahead is turned off, and a thread *warms* the cache by
-reading the file sequentially: when it is opened, and again when page faults show that it was evicted. A file
-that does not fit in the cache cannot be warmed, so it keeps read-ahead.
+reading the file sequentially: when it is opened, and again when page faults show that it was evicted.
+
+A file that does not fit in the cache cannot be warmed. It gets read-ahead only during scans, because the
+lookups of a list would otherwise read many times their size, and evict the index.
 """
 
 import os
@@ -40,6 +42,8 @@ class Warmer:
         self._cache_bytes = cache_bytes
         self._stopped = Event()
         self._warm = Event()
+        self._has_given_up = False
+        mapping.set_read_ahead(is_enabled=False)
         self._worker = Thread(target=self._run, name="backend-warmer", daemon=True)
         self._worker.start()
 
@@ -47,19 +51,24 @@ class Warmer:
         """Wait until the file has been read into the page cache, or appears to be cached already."""
         self._warm.wait(timeout_s)
 
+    def set_scanning(self, is_scanning: bool) -> None:
+        """Turn read-ahead on or off, unless the file is kept warm. Any thread may call this."""
+        if self._has_given_up:
+            self._mapping.set_read_ahead(is_enabled=is_scanning)
+
     def stop(self) -> None:
         self._stopped.set()
         self._worker.join()
+        self._has_given_up = False
 
     def _run(self) -> None:
         try:
             if self._fits():
-                self._mapping.set_read_ahead(is_enabled=False)
                 self._keep_warm()
         except OSError:
             pass  # an I/O error is reported later, by the read that needs the data
         finally:
-            self._mapping.set_read_ahead(is_enabled=True)
+            self._has_given_up = True
             self._warm.set()
 
     def _fits(self) -> bool:

@@ -82,4 +82,4 @@ def test_the_pieces_of_a_scan_are_limited_in_bytes(backend):
         assert max(sizes) < PIECE_BYTES_MAX + large
         assert list(view.items(Bucket.KEY)) == rows
         assert list(view.items(Bucket.KEY, b"099", b"110")) == rows[99:110]
-    assert backend.page(Bucket.KEY, b"", None, 200) == (rows[:200], b"199\0")
+    assert backend.page(Bucket.KEY, b"", None, 200) == (rows[:104], b"103\0")

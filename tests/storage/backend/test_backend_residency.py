@@ -71,14 +71,24 @@ def test_the_lock_moves_to_a_received_database(tmp_path):
     new.close()
 
 
-def test_read_ahead_is_off_until_the_file_outgrows_the_cache(tmp_path):
+def test_read_ahead_is_on_only_in_scans_of_a_file_that_has_outgrown_the_cache(tmp_path):
     path = tmp_path / "db"
     backend = open_backend(path, cache_bytes=1 << 20)
-    assert flagged_bytes(path, "rr")
+
+    def scan_reads_ahead():
+        set_scanning, seen = backend.database.on_scan, []
+        backend.database.on_scan = lambda is_on: (set_scanning(is_on), seen.append(flagged_bytes(path, "rr")))
+        backend.page(Bucket.KEY, b"", None, 10)
+        backend.database.on_scan = set_scanning
+        return not seen[0]
+
+    grow(backend, 10)
+    assert not scan_reads_ahead()
     backend.defragment(lambda _: None)
-    eventually(lambda: flagged_bytes(path, "rr"))
+    assert flagged_bytes(path, "rr")
     grow(backend, 400)
-    eventually(lambda: not flagged_bytes(path, "rr"))
+    eventually(scan_reads_ahead)
+    assert flagged_bytes(path, "rr")
     backend.close()
 
 

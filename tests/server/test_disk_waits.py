@@ -1,0 +1,141 @@
+"""Work on the event loop reads only a few records per step while they come from the disk."""
+
+import os
+import resource
+import sys
+from itertools import count
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.usage_pb2 import UsageRequest
+from etcdpy.raft.messages import Entry
+from etcdpy.server.space.quota_compaction import HistorySearch
+from etcdpy.state.mvcc.scrub import CrossCheck
+from etcdpy.state.mvcc.usage_scan import UsageScan
+from etcdpy.state.usage.sums import UsageSums
+from etcdpy.storage.backend import Bucket, disk_wait
+from etcdpy.storage.backend.mapping import Mapping
+from tests.server.test_stepped_write import State
+from tests.server.three_members import ThreeMembers
+from tests.state.mvcc_watch.conftest import RecordingSink
+
+KEYS = [b"%03d" % number for number in range(240)]
+# On the slow disk, a step ends after twelve lookups.
+STEPS_MIN = len(KEYS) // 16
+EVERYTHING = {"key": b"\0", "range_end": b"\0"}
+
+
+def write(state, value):
+    txn = state.store.begin()
+    for key in KEYS:
+        txn.put(key, value)
+    events = txn.end()
+    state.backend.flush_sync()
+    state.hub.collect(state.store.revision, events)
+
+
+@pytest.fixture
+def state(tmp_path):
+    state = State(tmp_path / "db", 1024)
+    write(state, b"old" * 1000)
+    write(state, b"new" * 1000)
+    yield state
+    state.backend.abandon()
+
+
+@pytest.fixture
+def slow_clock(monkeypatch):
+    monkeypatch.setattr(disk_wait, "perf_counter", map(float, count()).__next__)
+
+
+@pytest.fixture
+def slow_disk(slow_clock, monkeypatch):
+    faults = count()
+    monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage([next(faults)] * 16))
+
+
+def chunks_of(state, **fields):
+    reader, chunks = state.store.open_range(pb.RangeRequest(**EVERYTHING, **fields)), []
+    while not reader.at_end:
+        chunks.append(reader.read())
+    reader.close()
+    assert sum(map(len, chunks)) == len(KEYS)
+    return chunks
+
+
+def steps_of(step):
+    return sum(iter(step, False))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="evicts a file from the page cache")
+def test_a_step_is_ended_by_page_faults_and_not_by_time(state, slow_clock):
+    assert len(chunks_of(state)) == 1
+    state.backend.close()
+    with state.backend.path.open("rb") as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    state = State(state.backend.path, 1024)
+    Mapping(state.backend.path).set_read_ahead(is_enabled=False)
+    with state.backend.path.open("rb") as file:  # what the start has read ahead
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    before = resource.getrusage(resource.RUSAGE_THREAD).ru_majflt
+    chunks = chunks_of(state)
+    state.backend.abandon()
+    if resource.getrusage(resource.RUSAGE_THREAD).ru_majflt - before < len(KEYS) // 2:
+        pytest.skip("the file system keeps the file in memory")
+    assert len(chunks) > 1
+
+
+@pytest.mark.parametrize("fields", [{}, {"sort_target": "VALUE"}, {"revision": 2, "keys_only": True}])
+def test_lists(state, slow_disk, fields):
+    assert len(chunks_of(state, **fields)) >= STEPS_MIN
+
+
+def test_scans_of_records(state, slow_disk):
+    rows, position = state.backend.page(Bucket.KEY, b"", None, 1024)
+    assert 0 < len(rows) < 16
+    assert len(state.backend.page(Bucket.KEY, position, None, 1024)[0]) == len(rows)
+
+
+def test_compaction(state, slow_disk):
+    state.store.compact(3)
+    assert steps_of(state.store.compactor.step) >= 3 * STEPS_MIN
+    assert len(list(state.backend.items(Bucket.KEY))) == len(KEYS)
+
+
+def test_background_scans(state, slow_disk):
+    scan = UsageScan(b"", UsageSums(UsageRequest()))
+    assert steps_of(lambda: scan.step(state.store)) >= STEPS_MIN
+    search = HistorySearch(state.store, 1 << 30)
+    assert steps_of(lambda: search.step(1024)) >= STEPS_MIN
+    findings = list(CrossCheck(state.backend, state.backend.explain, 1024).steps())
+    assert len(findings) >= 4 * STEPS_MIN
+    assert not any(findings)
+
+
+def test_previous_values_of_events(state, slow_disk):
+    sink = RecordingSink()
+    state.hub.watch(b"\0", b"\0", watch_id=1, sink=sink, prev_kv=True)
+    write(state, b"newest")
+    state.hub.flush()
+    assert not sink.responses
+    assert steps_of(state.hub.catch_up) >= 2 * STEPS_MIN
+    assert sink.keys(1) == [(4, KEYS)]
+    assert {event.prev_kv.version for event in sink.responses[1][0][1].events} == {2}
+
+
+def test_previous_values_of_a_delete(state, slow_disk):
+    steps = []
+    response = state.apply(pb.DeleteRangeRequest(**EVERYTHING, prev_kv=True), lambda: steps.append(1))
+    assert len(steps) >= STEPS_MIN
+    assert len(pb.DeleteRangeResponse.FromString(response).prev_kvs) == len(KEYS)
+
+
+@pytest.mark.patches  # the simulator puts its own disk under the member
+def test_applying(slow_disk):
+    leader = ThreeMembers(rows_max=1024).elect()
+    member, first = leader.member, leader.member.applied_index + 1
+    entries = [Entry(member.applied_term, index) for index in range(first, first + 100)]
+    leader.runtime.raft_loop.committed.add(entries)
+    assert first <= member.applied_index < first + 16
