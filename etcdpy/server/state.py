@@ -1,23 +1,19 @@
 """The replicated state of a member: everything that entries change and that snapshots contain."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from etcdpy.server.apply.alarms import Alarms
-    from etcdpy.server.apply.applier import Applier
-    from etcdpy.server.apply.permissions import PermissionChecks
-    from etcdpy.server.apply.quota import Quota
-    from etcdpy.server.damage import Damage
-    from etcdpy.server.extension import Extension
-    from etcdpy.state.auth import AuthStore
-    from etcdpy.state.cluster.membership import Membership
-    from etcdpy.state.lease import Lessor
-    from etcdpy.state.mvcc import Store
-    from etcdpy.state.mvcc.watch import WatchHub
-    from etcdpy.storage.backend import Backend
+from etcdpy.server.apply.alarms import Alarms
+from etcdpy.server.apply.applier import Applier
+from etcdpy.server.apply.permissions import PermissionChecks
+from etcdpy.server.apply.quota import Quota
+from etcdpy.server.damage import Damage
+from etcdpy.server.extension import Extension
+from etcdpy.state.auth import AuthStore
+from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.lease import Lessor
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.watch import WatchHub
+from etcdpy.storage.backend import Backend
 
 
 @dataclass(slots=True)

@@ -14,6 +14,7 @@ from etcdpy import embed
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.report.status import versions_json
 from etcdpy.state.cluster.version import Version
+from tests.api.rpc.fakes import FakeMember
 from tests.support.client import UNARY
 
 
@@ -87,6 +88,8 @@ def test_the_storage_version_follows_the_cluster_version(
     cluster: Version | None, version: str, storage: str
 ) -> None:
     """As in etcd 3.6 and 3.7, also after a downgrade."""
-    state: Any = SimpleNamespace(membership=SimpleNamespace(cluster_version=cluster))
+    member = FakeMember()
+    state: Any = member.state
+    state.membership = SimpleNamespace(cluster_version=cluster)
     versions = json.loads(versions_json(state))
     assert (versions["etcdcluster"], versions["storage"]) == (version, storage)

@@ -18,15 +18,22 @@ from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import ShortTxn
+from etcdpy.server.apply.alarms import Alarms
+from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
+from etcdpy.server.apply.quota import Quota
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.short_writes import apply_short_txn
 from etcdpy.server.counters import MemberMetrics
+from etcdpy.server.damage import Damage
 from etcdpy.server.damage_guard import Guard
 from etcdpy.server.errors import NotSupported, ServerError
+from etcdpy.server.extension import Extension
 from etcdpy.server.proposals import Done, RequestIds, Result
 from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.state import State
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore, SimpleTokens
+from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.lease import LeaseError, LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Compacted, Event, FutureRevision, MvccError, Store
 from etcdpy.state.mvcc.watch import WatchHub
@@ -200,16 +207,6 @@ def without_value(kv: KeyValue, with_lease: bool) -> KeyValue:
     return copy
 
 
-@dataclass
-class FakeState:
-    backend: Backend
-    store: Store
-    hub: WatchHub
-    lessor: Lessor
-    auth: AuthStore
-    permissions: PermissionChecks
-
-
 def delete_backend(directory: str, backend: Backend) -> None:
     backend.abandon()
     shutil.rmtree(directory)
@@ -293,9 +290,11 @@ class FakeMember:
         weakref.finalize(self, delete_backend, directory, backend)
         store = Store(backend)
         lessor, auth = Lessor(backend, 2), AuthStore(backend, SimpleTokens(300, lambda: 0.0))
-        self.state = FakeState(
-            backend, store, WatchHub(store), lessor, auth, PermissionChecks(auth, lessor, store)
-        )
+        membership = Membership(backend)
+        shared = (WatchHub(store), lessor, Alarms(backend), membership, Quota(-1, lambda: 0))
+        extension, permissions = Extension(backend, membership), PermissionChecks(auth, lessor, store)
+        applier = Applier(store, *shared, extension, auth, permissions, stores_checkpoints=False)
+        self.state = State(backend, store, *shared, applier, extension, auth, permissions, Damage())
         self.state.lessor.promote(0.0, 0.0)
         self.request_ids = RequestIds(self.member_id, 1)
         self.work = Scheduler(call_soon)
