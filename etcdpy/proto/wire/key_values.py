@@ -6,10 +6,12 @@ member writes.
 
 from typing import Final
 
-from etcdpy.proto.wire.protobuf import decode_varint, encode_varint
+from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, read_field
 
 _KEY_TAG: Final = 0x0A
+_CREATE_REVISION_TAG: Final = 0x10
 _VERSION_TAG: Final = 0x20
+_LEASE_TAG: Final = 0x30
 _FIRST_VERSION: Final = b"\x20\x01"
 
 
@@ -42,6 +44,24 @@ def key_of(data: bytes) -> bytes:
     if length > 127:
         length, start = decode_varint(data, 1)
     return data[start : start + length]
+
+
+def decode_numbers(data: bytes) -> tuple[int, int, int]:
+    """Return create_revision, version and lease of a KeyValue, without copying its value.
+
+    Raises:
+        ValueError, IndexError: the data is malformed.
+    """
+    create_revision = version = lease = position = 0
+    while position < len(data):
+        tag, start, position = read_field(data, position, len(data))
+        if tag == _CREATE_REVISION_TAG:
+            create_revision = decode_varint(data, start)[0]
+        elif tag == _VERSION_TAG:
+            version = decode_varint(data, start)[0]
+        elif tag == _LEASE_TAG:
+            lease = decode_varint(data, start)[0]
+    return create_revision, version, lease
 
 
 def is_first_version(data: bytes) -> bool:

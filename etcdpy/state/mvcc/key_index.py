@@ -24,11 +24,8 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final, Protocol
 
-from google.protobuf.message import DecodeError
-
-from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.integers import read_u64
-from etcdpy.proto.wire.key_values import encode_key_value, key_of
+from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 
@@ -49,8 +46,8 @@ _ENTRY_BYTES: Final = (
 _WITH_JUMP: Final = frozenset(size + REVISION_BYTES for size in _ENTRY_BYTES)
 assert _WITH_JUMP.isdisjoint(_ENTRY_BYTES), _WITH_JUMP
 
-_LIVE: Final = Struct(">QQ")
-_LEASED: Final = Struct(">QQq")
+_pack_live: Final = Struct(">QQ").pack
+_pack_leased: Final = Struct(">QQq").pack
 _LEASE: Final = Struct(">q")
 
 _INDEX: Final = Bucket.INDEX.value
@@ -98,9 +95,9 @@ class KeyMeta:
 def encode_entry(revision: bytes, create_revision: int, version: int, lease: int, depth: int) -> bytes:
     """Encode the index entry of a live key."""
     if lease:
-        entry = revision + _LEASED.pack(create_revision, version, lease)
+        entry = revision + _pack_leased(create_revision, version, lease)
     else:
-        entry = revision + _LIVE.pack(create_revision, version)
+        entry = revision + _pack_live(create_revision, version)
     return entry if depth == version else entry + depth.to_bytes(DEPTH_BYTES, "big")
 
 
@@ -147,13 +144,11 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
     if not is_entry(entry) or entry[:REVISION_BYTES] != record:
         return False
     try:
-        stored = KeyValue.FromString(data)
-    except DecodeError:
+        stored = decode_numbers(data)
+    except (IndexError, ValueError):
         return False
     create_revision, version, lease, _ = decode_live_entry(entry)
-    return bool(
-        stored.create_revision == create_revision and stored.version == version and stored.lease == lease
-    )
+    return stored == (create_revision, version, lease)
 
 
 def forget(backend: Backend, key: bytes, revision: bytes) -> None:

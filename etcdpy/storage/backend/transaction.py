@@ -92,7 +92,7 @@ class Transaction:
             if value is not None:
                 rows.append((key, value))
                 continue
-            txn.delete(key, db=buckets[_SUMS])
+            txn.delete(key, b"", buckets[_SUMS])
             if (removed := txn.pop(key, buckets[_KEY])) is not None:
                 removed_bytes += record_bytes(len(key) + len(removed))
         self._tally.remove(removed_bytes)
@@ -124,7 +124,7 @@ def _write_keys(
             else:
                 put_long(txn, bucket, db, tails, key, value)
         elif value is None:
-            txn.delete(key, db=db)
+            txn.delete(key, b"", db)
         else:
             rows.append((key, value))
     if rows:

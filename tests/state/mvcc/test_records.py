@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value, key_of
+from etcdpy.proto.wire.key_values import decode_numbers, encode_deleted, encode_key_value, key_of
 from etcdpy.proto.wire.protobuf import encode_varint
 from tests.support.groups import examples
 
@@ -35,6 +35,7 @@ def test_key_value_is_encoded_as_by_protobuf(
     )
     assert encoded == kv.SerializeToString()
     assert key_of(encoded) == key
+    assert decode_numbers(encoded) == (create_revision, version, lease)
 
 
 @pytest.mark.parametrize("number", [edge for edge in EDGES if edge < 1 << 63])
@@ -52,6 +53,11 @@ def test_long_key_and_value_are_encoded_as_by_protobuf(length: int) -> None:
         == KeyValue(key=data, create_revision=1, mod_revision=2, version=3, value=data).SerializeToString()
     )
     assert key_of(encoded) == data
+
+
+def test_numbers_of_a_truncated_key_value_are_refused() -> None:
+    with pytest.raises(ValueError, match="ends after"):
+        decode_numbers(encode_key_value(b"key", 2, 3, 1, b"value")[:-1])
 
 
 def test_tombstone_is_encoded_as_by_protobuf() -> None:
