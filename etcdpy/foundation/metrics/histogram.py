@@ -1,5 +1,10 @@
 """Histograms of durations and sizes."""
 
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
 
 def doubling(first: float, count: int) -> tuple[float, ...]:
     """Return upper bounds of buckets, each twice the previous one."""
@@ -25,14 +30,15 @@ class Histogram:
     def observe(self, value: float, times: int = 1) -> None:
         """Record `times` observations of `value`."""
         bounds = self.bounds
-        low, high = 0, len(bounds)
+        low: i64 = 0
+        high: i64 = len(bounds)
         while low < high:  # when compiled, this takes a third as many instructions as `bisect_left`
             middle = (low + high) >> 1
             if bounds[middle] < value:
                 low = middle + 1
             else:
                 high = middle
-        self.counts[low] += times
+        self.counts[low] = self.counts[low] + times  # compiled, `+=` would add two objects
         self.sum += value * times
 
     @property

@@ -1,12 +1,17 @@
-"""Read big-endian integers from bytes. When compiled, this takes a fifth as many instructions as `struct`."""
+"""Read big-endian integers from bytes. When compiled, this takes far fewer instructions than `struct`.
+
+The `i64` annotations make the compiled shifts single instructions. Results are `int`, which cannot overflow.
+"""
+
+from mypy_extensions import i64
 
 
-def read_u32(data: bytes, at: int) -> int:
+def read_u32(data: bytes, at: i64) -> int:
     """Return the big-endian uint32 at offset `at`. Raises IndexError if the data is too short."""
-    return data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
+    first: i64 = data[at]
+    return ((first << 8 | data[at + 1]) << 8 | data[at + 2]) << 8 | data[at + 3]
 
 
-def read_u64(data: bytes, at: int) -> int:
+def read_u64(data: bytes, at: i64) -> int:
     """Return the big-endian uint64 at offset `at`. Raises IndexError if the data is too short."""
-    high = data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
-    return high << 32 | data[at + 4] << 24 | data[at + 5] << 16 | data[at + 6] << 8 | data[at + 7]
+    return read_u32(data, at) << 32 | read_u32(data, at + 4)

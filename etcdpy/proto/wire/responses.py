@@ -73,8 +73,8 @@ class HeaderEncoder:
 
 # Cache of the encoded tag and length of RangeResponse.kvs, by key-value size. Sizes repeat, so a large
 # response shares these objects. Larger sizes are rare and are not cached.
-_KV_PREFIXES: Final[dict[int, bytes]] = {}
 _CACHED_SIZE_MAX: Final = 1 << 14
+_KV_PREFIXES: Final[list[bytes | None]] = [None] * _CACHED_SIZE_MAX
 
 # Range responses below this size are joined before sending, which is faster than sending parts.
 LIST_BYTES_MIN: Final = 1 << 16
@@ -120,11 +120,12 @@ def kv_fields(kvs: list[bytes]) -> list[bytes]:
     """Return the key-values as RangeResponse fields, each preceded by a part with its tag and length."""
     parts = []
     for kv in kvs:
-        prefix = _KV_PREFIXES.get(len(kv))
+        size = len(kv)
+        prefix = _KV_PREFIXES[size] if size < _CACHED_SIZE_MAX else None
         if prefix is None:
-            prefix = b"\x12" + encode_varint(len(kv))
-            if len(kv) < _CACHED_SIZE_MAX:
-                _KV_PREFIXES[len(kv)] = prefix
+            prefix = b"\x12" + encode_varint(size)
+            if size < _CACHED_SIZE_MAX:
+                _KV_PREFIXES[size] = prefix
         parts.append(prefix)
         parts.append(kv)
     return parts

@@ -19,7 +19,6 @@ from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
 _KEY: Final = Bucket.KEY.value
-_row_value: Final = itemgetter(1)
 
 
 class Layers:
@@ -41,8 +40,8 @@ class Layers:
         if value is MISSING:
             if self._open.shelved or self._frozen.shelved:
                 value = self._changed_value(bucket, key)
-            else:
-                value = self._frozen.values[bucket].get(key, MISSING)
+            elif frozen := self._frozen.values[bucket]:
+                value = frozen.get(key, MISSING)
             if value is MISSING:
                 if bucket != _KEY and 0 < len(key) <= CHUNK:
                     # `Reader.get` is inlined here because this runs for every request.
@@ -121,7 +120,7 @@ class Layers:
         """
         if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
             rows, next_start = self.page(bucket, start, end, rows_max)
-            return list(map(_row_value, rows)), next_start
+            return [value for _, value in rows], next_start
         return self._reader.value_page(bucket, start, end, rows_max)
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:

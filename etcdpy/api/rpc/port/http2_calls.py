@@ -48,6 +48,8 @@ MESSAGES_PER_STEP: Final = 8
 _PREPARED_FAILURES_MAX: Final = 512
 _PREPARED_TEXT_MAX: Final = 256
 
+# The prefixes of short messages, by size. Their first byte, 0, means uncompressed.
+_PREFIXES: Final = [size.to_bytes(PREFIX_BYTES, "big") for size in range(1024)]
 _RESPONSE: Final = prepare_headers([(":status", "200"), ("content-type", "application/grpc")])
 _OK: Final = prepare_headers([("grpc-status", "0"), ("grpc-message", "")])
 
@@ -562,7 +564,8 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += size
-        engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # flag byte 0: uncompressed
+        engine = connection.engine
+        prefix = _PREFIXES[size] if size < len(_PREFIXES) else size.to_bytes(PREFIX_BYTES, "big")
         if size <= LARGE_REPLY_BYTES:
             engine.sender.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
             self._end()
@@ -731,7 +734,10 @@ class Http2Call(Call):
         connection.shared.request_bytes -= self.request_bytes
         if self._receiving:
             connection.shared.stop_receiving(self)
-        connection.calls.pop(self.stream_id, None)
+        try:
+            del connection.calls[self.stream_id]  # compiled, `pop` is a slow method call
+        except KeyError:
+            pass
         if self.deadline is not None:
             connection.deadlines.discard(self)
 

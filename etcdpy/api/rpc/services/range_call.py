@@ -42,7 +42,17 @@ class RangeCall:
     complete the response, the RPC waits for admission and starts over.
     """
 
-    __slots__ = ("_arrived", "_began", "_call", "_is_admitted", "_key", "_member", "_request", "_service")
+    __slots__ = (
+        "_arrived",
+        "_began",
+        "_call",
+        "_clock",
+        "_is_admitted",
+        "_key",
+        "_member",
+        "_request",
+        "_service",
+    )
 
     def __init__(
         self, service: Service, member: MemberView, call: Call, key: bytes, request: RangeRequest | None
@@ -53,7 +63,8 @@ class RangeCall:
         self._key = key
         self._request = request
         self._is_admitted = False
-        self._arrived = self._began = member.clock()
+        self._clock: Callable[[], float] = member.clock
+        self._arrived = self._began = self._clock()
 
     def on_confirmed(self, error: Exception | None) -> None:
         """Continue after the read was confirmed as linearizable, or fail the call."""
@@ -68,7 +79,7 @@ class RangeCall:
     def run(self) -> None:
         """Read the key or range and send the response."""
         call = self._call
-        self._began = self._member.clock()
+        self._began = self._clock()
         if call.closed:
             self._record_request_failure()
             return
@@ -88,7 +99,7 @@ class RangeCall:
         call, state = self._call, self._member.state
         if state.auth.is_enabled:
             check_read(self._member, call, self._key)
-        if self._member.is_damaged:
+        if state.damage.is_found:
             self._member.guard.check_keys([(self._key, b"")])
         store = state.store
         header = self._service.header(store.revision)
@@ -200,13 +211,11 @@ class RangeCall:
         self.run()
 
     def _record_read(self, success: bool) -> None:
-        member = self._member
-        member.metrics.range_ended(self._arrived, self._began, member.clock(), success=success)
+        self._member.metrics.range_ended(self._arrived, self._began, self._clock(), success=success)
 
     def _record_request_failure(self) -> None:
         """Record a request that failed before anything was read."""
-        member = self._member
-        member.metrics.requests.observe("range", member.clock() - self._arrived, success=False)
+        self._member.metrics.requests.observe("range", self._clock() - self._arrived, success=False)
 
 
 def is_small(call: Call, size: int) -> bool:
