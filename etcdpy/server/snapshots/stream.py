@@ -151,10 +151,11 @@ class OpenSnapshot:
         self._copied.append(pages)
         self.copied_bytes += len(pages)
 
-    def _read_outlines(self, start: bytes) -> list[Row]:
-        return read_outlines(self._store.backend.database, start, self._end, self._store.rows_max)
+    def _read_outlines(self, last: bytes) -> list[Row]:
+        return read_outlines(self._store.backend.database, last, self._end, self._store.rows_max)
 
-    def _read_records(self, start: bytes) -> list[Row]:
+    def _read_records(self, last: bytes) -> list[Row]:
+        start = last + AFTER if last else b""
         with self._store.backend.view() as view:
             return view.sized_page(Bucket.KEY, start, self._end, self._store.rows_max, STEP_BYTES)
 
@@ -191,10 +192,10 @@ class OpenSnapshot:
 
 def _row_lists(read: Callable[[bytes], list[Row]]) -> Iterator[list[Row]]:
     """Yield all rows in batches. No view stays open between batches, so defragmentation can run."""
-    start = b""
-    while rows := read(start):
+    last = b""
+    while rows := read(last):
         yield rows
-        start = rows[-1][0] + AFTER
+        last = rows[-1][0]
 
 
 class SnapshotReader:

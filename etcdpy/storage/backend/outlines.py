@@ -14,7 +14,7 @@ from typing import Final
 
 from etcdpy.storage.backend.buckets import NAMES, Bucket
 from etcdpy.storage.backend.environment import Database
-from etcdpy.storage.backend.errors import damaged
+from etcdpy.storage.backend.errors import DamagedRecord, damaged
 from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
 from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.structure import TABLE
@@ -28,30 +28,39 @@ _PAGE_BYTES: Final[int] = PAGE.size
 _NODE_BYTES: Final[int] = NODE.size
 
 
-def read_outlines(database: Database, start: bytes, end: bytes, rows_max: int) -> list[Row]:
-    """Return the first flushed records of [start, end), with zeros for values. Raises BackendCorrupt."""
+def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) -> list[Row]:
+    """Return the next flushed records before `end`, with zeros for values. Raises BackendCorrupt.
+
+    Args:
+        last: the last record that was read, or b"". It must still exist: a search that misses it was misled
+            by a damaged branch, and would skip records.
+    """
     rows: list[Row] = []
     zeros: dict[int, bytes] = {}
-    previous, total_bytes = b"", 0
+    previous, total_bytes, has_resumed = b"", 0, not last
     try:
         with database.view() as view:
             file_bytes = database.size_bytes
             root: int = TABLE.unpack(view.read(NAMES[Bucket.KEY], b""))[7]
-            for leaves, page in enumerate(() if root == NO_PAGE else _leaves(database, root, start, 1), 1):
+            for leaves, page in enumerate(() if root == NO_PAGE else _leaves(database, root, last, 1), 1):
                 for place in range(_node_count(page)):
                     key, node = _key_at(page, place), _node_at(page, place)
                     size = _read_u16(page, node) | _read_u16(page, node + 2) << 16
                     if key <= previous or size > file_bytes:
-                        raise BadPages("a record is out of order or too large")
+                        raise DamagedRecord(key)
                     previous = key
-                    if key >= end or len(rows) == rows_max:
+                    if not has_resumed:
+                        has_resumed = key == last
+                    elif key >= end or len(rows) == rows_max:
                         return rows
-                    if rows or key >= start:
+                    else:
                         value = zeros.get(size)
                         if value is None:
                             value = zeros[size] = bytes(size)
                         rows.append((key, value))
                         total_bytes += size
+                if not has_resumed:
+                    raise BadPages("a branch leads to the wrong leaf")
                 if rows and (leaves >= LEAVES_MAX or total_bytes >= VALUE_BYTES_MAX):
                     break
     except (BadPages, IndexError, struct.error, OSError, OverflowError) as error:
@@ -73,6 +82,7 @@ def _leaves(database: Database, number: int, start: bytes, depth: int) -> Iterat
     for place in range(bisect_right(range(1, count), start, key=partial(_key_at, page)), count):
         low, middle, high, _ = NODE.unpack_from(page, _node_at(page, place))
         yield from _leaves(database, low | middle << 16 | high << 32, start, depth + 1)
+        start = b""
 
 
 # The layout is that of `PAGE` and `NODE`. Compiled code reads single fields much faster than `struct` does.

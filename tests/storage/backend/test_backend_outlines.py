@@ -1,13 +1,13 @@
 """Outlines have the keys and sizes of the records, and a damaged page gives an error."""
 
 import random
+import re
 from contextlib import suppress
 
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.backend.outlines import read_outlines
-from etcdpy.storage.backend.reader import AFTER
 
 
 @pytest.fixture
@@ -17,12 +17,12 @@ def backend(tmp_path):
     backend.abandon()
 
 
-def outlines(backend, start=b"", end=b"\xff", rows_max=1000):
+def outlines(backend, last=b"", end=b"\xff", rows_max=1000):
     found = []
-    while rows := read_outlines(backend.database, start, end, rows_max):
+    while rows := read_outlines(backend.database, last, end, rows_max):
         assert len(rows) <= rows_max
         found += [(key, len(value)) for key, value in rows]
-        start = rows[-1][0] + AFTER
+        last = rows[-1][0]
     return found
 
 
@@ -34,9 +34,28 @@ def test_outlines_match_the_records(backend):
     for key, _ in rng.sample(rows, 700):
         backend.delete(Bucket.KEY, key)
     backend.flush_sync()
-    for start, end, rows_max in [(b"", b"\xff", 1000), (rows[500][0], rows[900][0], 1), (b"m", b"z", 7)]:
-        expected = [(key, len(value)) for key, value in backend.items(Bucket.KEY, start, end)]
-        assert outlines(backend, start, end, rows_max) == expected
+    sizes = [(key, len(value)) for key, value in backend.items(Bucket.KEY)]
+    assert outlines(backend) == sizes
+    assert outlines(backend, sizes[500][0], sizes[900][0], 1) == sizes[501:900]
+    assert not outlines(backend, b"large")
+
+
+@pytest.mark.parametrize("change", [-1, 1])
+def test_a_damaged_branch_hides_no_record(backend, change):
+    keys = [b"%05d" % number for number in range(0, 3000, 10)]
+    backend.append(Bucket.KEY, [(key, bytes(700)) for key in keys])
+    data = backend.path.read_bytes()
+    separators = [key for key in keys[10:] if data.count(key) > data.count(keys[1])]
+    assert separators
+    with backend.path.open("r+b", buffering=0) as file:
+        for key in separators[:8]:
+            for match in re.finditer(re.escape(key) + b"(?!\0{700})", data):
+                file.seek(match.start())
+                file.write(b"%05d" % (int(key) + 85 * change))
+                with suppress(BackendCorrupt):
+                    assert [key for key, _ in outlines(backend, rows_max=3)] == keys
+                file.seek(match.start())
+                file.write(key)
 
 
 def test_a_damaged_leaf_raises_nothing_but_backend_corrupt(backend):
