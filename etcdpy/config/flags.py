@@ -530,7 +530,7 @@ class FeatureFlags:
         INT, 0, "Maximum number of revisions deleted in one compaction batch (0 is 1000)."
     )
     compaction_sleep_interval_s: float = flag(
-        DURATION, 0.0, "Pause between compaction batches (0 is the duration of the previous batch)."
+        DURATION, 0.0, "Pause between compaction batches (0 adapts it to the batch and the load)."
     )
     watch_progress_notify_interval_s: float = flag(
         DURATION, 0.0, "Interval between progress notifications of watches (0 is 10m)."

@@ -24,6 +24,11 @@ COMPACTION_HOLD_S_MAX = 60.0
 # A compaction does not wait for reads once the data fills this fraction of the quota, because writes take
 # priority.
 COMPACTION_HOLD_QUOTA_SHARE = 0.8
+# The pause after a step is as long as the step. Above this rate of writes it is longer by the factor, so that
+# they lose less than a tenth of the event loop, unless the data fills this fraction of the quota.
+BUSY_WRITES_PER_S = 1000
+BUSY_PAUSE_FACTOR = 15
+BUSY_QUOTA_SHARE_MAX = 0.6
 
 
 class Compactions:
@@ -44,6 +49,8 @@ class Compactions:
         config = member.config
         self._automatic = AutoCompactor(config.auto_compaction_mode, config.compaction_retention, member.log)
         self._started_at: float | None = None
+        self._started_revision = 0  # of the compaction at `_started_at`
+        self._paused_at, self._paused_index = 0.0, 0
         self._held_since: float | None = None
         self._is_sleeping = False
         self._callbacks: list[Callable[[], None]] = []
@@ -84,7 +91,8 @@ class Compactions:
         member = self._member
         config, state, began = member.config, member.state, member.clock()
         if self._started_at is None:
-            self._started_at = began
+            self._started_at, self._started_revision = began, state.store.compactor.revision
+            self._paused_at, self._paused_index = began, member.applied_index
         if state.store.compactor.pauses or state.damage.is_halted:
             return False  # the next tick retries
         if state.applier.is_busy or self._waits_for_reads(began):
@@ -95,10 +103,21 @@ class Compactions:
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
         if has_more:
             self._is_sleeping = True
-            self._timer.call_later(config.compaction_sleep_interval_s or took_s, self._end_sleep)
+            pause_s = BUSY_PAUSE_FACTOR * took_s if self._gives_way(began) else took_s
+            self._paused_at, self._paused_index = began + took_s, member.applied_index
+            self._timer.call_later(config.compaction_sleep_interval_s or pause_s, self._end_sleep)
         else:
             self._finish(self._started_at)
         return False
+
+    def _gives_way(self, now: float) -> bool:
+        """Return whether many writes came during the last pause, and the compaction can afford to be slow."""
+        member, state = self._member, self._member.state
+        is_behind = state.store.compactor.revision > self._started_revision
+        is_filling = 0 < BUSY_QUOTA_SHARE_MAX * state.quota.limit_bytes <= state.backend.live_bytes
+        if is_behind or is_filling or self._volumes.writable_bytes is not None:
+            return False
+        return member.applied_index - self._paused_index > BUSY_WRITES_PER_S * (now - self._paused_at)
 
     def _compact(self, rows_max: int) -> bool:
         """Run one step, and report the damage that it meets. Return whether work remains."""

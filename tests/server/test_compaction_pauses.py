@@ -1,0 +1,49 @@
+"""A compaction gives way to a flood of writes, but only while it can afford to."""
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.background.compaction import BUSY_PAUSE_FACTOR, Compactions
+from tests.server.three_members import ThreeMembers
+
+pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+
+STEP_S = 0.004
+
+
+class Pauses(list):
+    """A timer that only records its delays."""
+
+    def call_later(self, delay_s, _callback):
+        self.append(delay_s)
+
+
+def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatch):
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    cluster.propose(leader, "put", pb.PutRequest(key=b"key"))
+    member, volumes, pauses, now = leader.member, leader.runtime.background.space.volumes, Pauses(), [0.0]
+    compactions, compactor = Compactions(member, volumes, pauses, list), member.state.store.compactor
+    member.clock, volumes.writable_bytes, member.state.quota.limit_bytes = lambda: now[0], None, 1 << 30
+
+    def compact(_rows_max):
+        now[0] += STEP_S
+        return True
+
+    def factor_after(writes):
+        now[0] += 0.01
+        member.applied_index += writes
+        compactions._step()
+        return round(pauses[-1] / STEP_S)
+
+    compactions._compact = compact
+    assert [factor_after(writes) for writes in (0, 5, 30, 5)] == [1, 1, BUSY_PAUSE_FACTOR, 1]
+    for owner, name, value in [
+        (compactor, "revision", 2),
+        (type(member.state.backend), "live_bytes", 700 << 20),
+        (volumes, "writable_bytes", 1 << 20),
+    ]:
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, name, value)
+            assert factor_after(30) == 1
+        assert factor_after(30) == BUSY_PAUSE_FACTOR
