@@ -12,10 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import DecodeError
-
 from etcdpy.api.peer.errors import MalformedStream
-from etcdpy.proto import raft_pb2
 from etcdpy.proto.wire.integers import read_u64
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
@@ -28,26 +25,12 @@ if TYPE_CHECKING:
 MESSAGE_BYTES_MAX: Final = 512 * 1024 * 1024
 ENTRIES_MAX: Final = 1 << 20
 
-# Size limit for a link heartbeat. etcd 3.5 and earlier encode empty fields too, and send 32 bytes.
-LINK_HEARTBEAT_BYTES_MAX: Final = 64
-_HEARTBEAT_TYPE: Final = bytes([0x08, MessageType.HEARTBEAT])
 _LINK_HEARTBEAT: Final = raft_codec.encode_message(Message(MessageType.HEARTBEAT))
 
 # The first byte of a frame in a `msgapp` stream.
 _APP_HEARTBEAT: Final = b"\x00"
 _APP_ENTRIES: Final = b"\x01"
 _APP_FULL: Final = b"\x02"
-
-
-def is_link_heartbeat(body: bytes) -> bool:
-    """Return whether an encoded message is a link heartbeat: a heartbeat with no sender or receiver."""
-    if len(body) > LINK_HEARTBEAT_BYTES_MAX or body[:2] != _HEARTBEAT_TYPE:
-        return False
-    try:
-        parsed = raft_pb2.Message.FromString(body)
-    except DecodeError:
-        return False
-    return not parsed.to and not getattr(parsed, "from")
 
 
 class MessageEncoder:
@@ -154,8 +137,9 @@ class MessageDecoder:
         """
         self._input.add(data)
         while (body := self._input.take_field()) is not None:
-            if not is_link_heartbeat(body):
-                yield _decode_message(body)
+            message = _decode_message(body)
+            if message.from_:  # only a link heartbeat may lack a sender
+                yield message
 
 
 class AppDecoder:
