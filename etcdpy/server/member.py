@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from mypy_extensions import mypyc_attr
 
 from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Role
 from etcdpy.server import member_log
 from etcdpy.server.apply.repeated_logins import repeat_login
@@ -355,6 +356,8 @@ class Member:
             callback()
         except UnreadableEntry as error:
             self.fail("failed to apply a committed entry", error)
+        except LogDiverged as error:
+            self.fail("this member's log has diverged from the committed log", error)
         except Exception as error:
             # The unflushed batch may hold a partly applied entry, so it must not be written. The entry is
             # safe in the WAL.

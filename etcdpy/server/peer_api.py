@@ -15,7 +15,6 @@ from google.protobuf.message import DecodeError
 from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
-from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Message as RaftMessage
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
@@ -73,13 +72,7 @@ class PeerApi:
         """Process a Raft message from a peer."""
         if self.observer is not None:
             self.observer.received(message)
-        self.member.run(partial(self._step, message))
-
-    def _step(self, message: RaftMessage) -> None:
-        try:
-            self._runtime.raft_loop.step(message)
-        except LogDiverged as error:
-            self.member.fail("this member's log has diverged from the committed log", error)
+        self.member.run(partial(self._runtime.raft_loop.step, message))
 
     def report_unreachable(self, member_id: int) -> None:
         """Report to Raft that a message to a member could not be sent."""
