@@ -52,21 +52,23 @@ def test_the_log_warns_early_and_again_when_half_of_the_rest_is_gone() -> None:
     cluster = SpaceCluster()
     for free, warnings in ((210, 0), (190, 1), (150, 1), (90, 2)):
         set_free(cluster.processes[0], free * MB)
-        cluster.run_for(0.3)
+        cluster.run_for(1.2)
         assert len(logged(cluster, WARNING)) == warnings
     assert logged(cluster, WARNING)[-1]["available_bytes"] == 90 * MB
 
 
-def test_an_idle_member_with_ample_space_measures_its_volumes_once_a_second() -> None:
+@pytest.mark.parametrize(("value_bytes", "expected"), [(100, range(2, 6)), (1 << 20, range(10, 16))])
+def test_ample_volumes_are_measured_once_a_second_unless_much_is_written(value_bytes, expected) -> None:
     cluster = SpaceCluster()
     leader = cluster.elect()
     measured = set()
-    for number in range(30):
+    for number in range(15):
         volume = Volume(1, 100_000 * MB, 90_000 * MB + number)
         leader.machine.volumes = {"snap": volume, "wal": volume}
+        cluster.put(b"key", bytes(value_bytes))
         cluster.run_for(0.1)
         measured.add(leader.runtime.background.space.volumes.by_name.get("data"))
-    assert 3 <= len(measured) <= 8
+    assert len(measured) in expected
 
 
 def test_a_full_volume_raises_no_alarm_while_the_others_have_a_quorum() -> None:

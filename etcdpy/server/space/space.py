@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Platform
     from etcdpy.server.snapshots.sending import SnapshotTransfers
 
-# A member with ample space and no new entries measures its volumes at this interval instead of on each tick.
-IDLE_MEASURE_S = 1.0
+# While space is ample, the volumes are measured only after this time, or this growth of the log.
+QUIET_MEASURE_S = 1.0
+QUIET_MEASURE_BYTES = 1 << 20
 
 
 class Space:
@@ -36,7 +37,8 @@ class Space:
     ) -> None:
         self._member = member
         scale = platform.limits.maintenance_time_scale
-        self._measured_index, self._measure_at = 0, 0.0
+        self._log_metrics = storage.log_metrics
+        self._measure_at, self._measure_at_bytes = 0.0, 0
         self.actions = Actions(member.log)
         self.alarm = OwnAlarm(member)
         self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
@@ -52,9 +54,9 @@ class Space:
 
     def tick(self, now: float) -> None:
         """Start the tasks that are due. Called once per heartbeat interval."""
-        last_index = self._member.node.last_index
-        if last_index != self._measured_index or now >= self._measure_at or not self._is_ample():
-            self._measured_index, self._measure_at = last_index, now + IDLE_MEASURE_S
+        written = self._log_metrics.written_bytes
+        if now >= self._measure_at or written >= self._measure_at_bytes or not self._is_ample():
+            self._measure_at, self._measure_at_bytes = now + QUIET_MEASURE_S, written + QUIET_MEASURE_BYTES
             self.volumes.tick(now)
         self._clearing.tick(now)
         if self._compaction is not None:
