@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -113,13 +114,13 @@ class Setup:
 
 def file_stamps(sources: Iterable[Source | None]) -> Stamps:
     """Return the `file_stamp` of each source that is a file path."""
-    return tuple(file_stamp(Path(one)) for one in sources if isinstance(one, str | Path))
+    return tuple(file_stamp(one) for one in sources if isinstance(one, str | Path))
 
 
-def file_stamp(path: Path) -> Stamp:
+def file_stamp(path: str | Path) -> Stamp:
     """Return a value that changes when the file is replaced or rewritten."""
     try:
-        found = path.stat()
+        found = os.stat(path)
     except (OSError, ValueError):
         return None
     return found.st_mtime_ns, found.st_ctime_ns, found.st_size, found.st_ino

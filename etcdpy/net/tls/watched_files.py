@@ -107,4 +107,4 @@ class WatchedFiles:
 def _watch(reference: weakref.ref[WatchedFiles], wanted: threading.Event) -> None:
     while (files := reference()) is not None and files._refresh(wanted):
         del files
-        wanted.wait(POLL_S)
+        wanted.wait(POLL_S - time.monotonic() % POLL_S)  # all watchers wake together, which costs less
