@@ -52,10 +52,12 @@ class Version:
 
     def _order(self) -> tuple[int, int, int, bool, list[tuple[bool, int, str]]]:
         # Numeric identifiers sort by value and before alphanumeric ones (Semantic Versioning, section 11).
+        if not self.pre:
+            return self.major, self.minor, self.patch, True, []
         parts = [
             (not part.isdigit(), int(part) if part.isdigit() else 0, part) for part in self.pre.split(".")
         ]
-        return self.major, self.minor, self.patch, not self.pre, parts if self.pre else []
+        return self.major, self.minor, self.patch, False, parts
 
     @property
     def without_patch(self) -> Version:
