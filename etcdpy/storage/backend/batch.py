@@ -22,6 +22,7 @@ BLOCK_KEYS_MAX: Final = 2048
 UNSHELVED_KEYS_MAX: Final = 4096
 # Number of changes freed per step, which takes about a millisecond.
 DISCARD_KEYS: Final = 8192
+BUCKET_COUNT: Final = len(Bucket)  # iterating over an enum is slow
 
 
 class Overlay:
@@ -134,7 +135,7 @@ class Batch:
     __slots__ = ("consistent_index", "consistent_term", "overlays", "shelved", "values")
 
     def __init__(self) -> None:
-        self.overlays = [Overlay() for _ in Bucket]
+        self.overlays = [Overlay() for _ in range(BUCKET_COUNT)]
         # The overlays' dicts, cached to save an attribute access per lookup.
         self.values = [overlay.values for overlay in self.overlays]
         self.consistent_index = 0
