@@ -23,7 +23,8 @@ Invariants:
 Files:
 
     port                      wires the parts together (read this first)
-    transport, remote_member  send Raft messages and read streams; `codec` has the stream formats
+    transport, remote_member  keep the connections to the other members, and send Raft messages
+    streams, codec            write and read the streams; their formats
     listener, headers         serve incoming requests; check their version and ids
     local_member              what the port needs from the member, including snapshot transfer
     calls                     requests for versions, hashes and free space

@@ -25,6 +25,14 @@ from etcdpy.api.peer.headers import (
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
 from etcdpy.api.peer.probing import Prober
+from etcdpy.api.peer.streams import (
+    APP_STREAM,
+    MESSAGE_STREAM,
+    StreamReader,
+    StreamWriter,
+    open_writer,
+    write_messages,
+)
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.history import NO_HISTORY, is_foreign
@@ -33,11 +41,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 
     from etcdpy.api.peer.local_member import Database, LocalMember
-    from etcdpy.api.peer.metrics import PeerMetrics, TransportMetrics
+    from etcdpy.api.peer.metrics import TransportMetrics
     from etcdpy.config.logs.logger import Logger
     from etcdpy.net.http1.client import ClientResponse, HttpClient
 
-MESSAGE_STREAM, APP_STREAM = "message", "msgapp"
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 
 # The defaults, and also the minimums, of --raft-read-timeout and --raft-write-timeout.
@@ -46,8 +53,6 @@ LINK_HEARTBEAT_S = READ_TIMEOUT_S / 3
 DIAL_PAUSE_S = 0.1
 PIPELINE_WORKERS = 4
 PIPELINE_MESSAGES_MAX = 64
-# Maximum data buffered for a peer that is not reading. etcd's limit is 4096 messages of any size.
-STREAM_BUFFER_BYTES_MAX = 64 * 1024 * 1024
 SNAPSHOT_CHUNK_BYTES = 256 * 1024
 SNAPSHOT_CHUNK_TIMEOUT_S = 60.0
 # The receiver responds only after it has stored and perhaps converted the whole database.
@@ -56,60 +61,6 @@ SNAPSHOT_RESPONSE_TIMEOUT_S = 3600.0
 # each further failure. Otherwise a follower with a full disk would keep the leader rereading its database.
 SNAPSHOT_PAUSE_RATIO = 4
 SNAPSHOT_PAUSE_S_MAX = 5.0
-
-
-class StreamWriter:
-    """Writes messages to a stream that the peer has opened. A stream is an endless chunked HTTP response."""
-
-    def __init__(
-        self, transport: asyncio.Transport, encoder: MessageEncoder | AppEncoder, metrics: PeerMetrics
-    ) -> None:
-        self._metrics = metrics
-        self._transport = transport
-        self._encoder = encoder
-        self._written = 0
-        # Total bytes written to the socket, and the time when that total last grew.
-        self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
-        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    @property
-    def is_open(self) -> bool:
-        """Whether messages can be written."""
-        return not self.closed.done() and not self._transport.is_closing()
-
-    def write(self, message: Message) -> bool:
-        """Queue a message. Return False if the buffer is full because the peer reads too slowly."""
-        if self._transport.get_write_buffer_size() > STREAM_BUFFER_BYTES_MAX:
-            return False
-        self._write_chunk(self._encoder.encode(message))
-        return True
-
-    def write_heartbeat(self) -> None:
-        """Write a link heartbeat, which keeps the peer's read timeout from expiring."""
-        self._write_chunk(self._encoder.heartbeat)
-
-    def _write_chunk(self, frame: bytes) -> None:
-        chunk = b"%x\r\n%b\r\n" % (len(frame), frame)
-        self._written += len(chunk)
-        self._metrics.sent_bytes += len(frame)
-        self._transport.write(chunk)
-
-    def is_stuck(self, now: float, timeout_s: float) -> bool:
-        """Return whether data is buffered and none of it could be sent for longer than the timeout."""
-        buffered = self._transport.get_write_buffer_size()
-        sent = self._written - buffered
-        if sent > self._sent or not buffered:
-            self._sent, self._sent_at = sent, now
-        return now - self._sent_at > timeout_s
-
-    def abort(self) -> None:
-        """Close the connection and discard the buffered data."""
-        self._transport.abort()
-        self.close()
-
-    def close(self) -> None:
-        if not self.closed.done():
-            self.closed.set_result(None)
 
 
 class RemoteMember:
@@ -164,31 +115,22 @@ class RemoteMember:
 
     # Sending.
 
-    def send(self, message: Message) -> None:
-        """Send a message through a stream or the pipeline. If the queue is full, report it as unsent."""
-        if message.type is MessageType.SNAP:
-            self._spawn(self._send_snapshot(message))
-            return
-        writer = self._writer(APP_STREAM if message.type is MessageType.APP else MESSAGE_STREAM)
-        writer = writer or self._writer(MESSAGE_STREAM)
-        if writer is not None:
-            if not writer.write(message):
+    def send(self, *messages: Message) -> None:
+        """Send messages through the streams or the pipeline. If a queue is full, report them as unsent."""
+        for message in write_messages(self._writers, messages, self._report_unsent):
+            if message.type is MessageType.SNAP:
+                self._spawn(self._send_snapshot(message))
+            elif len(self._pipeline) >= PIPELINE_MESSAGES_MAX:
                 self._report_unsent()
-        elif len(self._pipeline) >= PIPELINE_MESSAGES_MAX:
-            self._report_unsent()
-        else:
-            self._pipeline.append(message)
-            if self._pipeline_workers < PIPELINE_WORKERS:
-                self._pipeline_workers += 1
-                self._spawn(self._drain_pipeline())
+            else:
+                self._pipeline.append(message)
+                if self._pipeline_workers < PIPELINE_WORKERS:
+                    self._pipeline_workers += 1
+                    self._spawn(self._drain_pipeline())
 
     def _report_unsent(self) -> None:
         self._metrics.sent_failures += 1
         self._local_member.report_unreachable(self.member_id)
-
-    def _writer(self, kind: str) -> StreamWriter | None:
-        writer = self._writers.get(kind)
-        return writer if writer is not None and writer.is_open else None
 
     def attach(self, kind: str, transport: asyncio.Transport) -> StreamWriter:
         """Start writing to a stream that the peer has opened, replacing any stream of the same kind."""
@@ -370,15 +312,7 @@ class RemoteMember:
             if kind == APP_STREAM
             else MessageDecoder()
         )
-
-        def receive(data: bytes) -> None:
-            metrics = self._metrics_unknown
-            for message in decoder.feed(data):
-                metrics = self._metrics
-                self._local_member.step(message)
-            metrics.received_bytes += len(data)
-
-        return receive
+        return StreamReader(decoder, self._local_member.step, self._metrics, self._metrics_unknown).receive
 
     # The history id.
 
@@ -423,7 +357,7 @@ class RemoteMember:
     @property
     def has_streams(self) -> bool:
         """Whether the peer has opened both kinds of stream."""
-        return all(self._writer(kind) is not None for kind in STREAM_KINDS)
+        return all(open_writer(self._writers, kind) is not None for kind in STREAM_KINDS)
 
     @property
     def is_lost(self) -> bool:
@@ -431,7 +365,9 @@ class RemoteMember:
 
         A peer is not lost while a stream that it opened still works, even if we cannot dial it.
         """
-        return self.was_active and self.active_since is None and self._writer(MESSAGE_STREAM) is None
+        return (
+            self.was_active and self.active_since is None and not open_writer(self._writers, MESSAGE_STREAM)
+        )
 
     @property
     def is_gone(self) -> bool:

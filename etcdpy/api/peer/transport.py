@@ -9,14 +9,15 @@ from typing import TYPE_CHECKING
 from etcdpy.api.peer.headers import identity_headers, request_headers
 from etcdpy.api.peer.metrics import TransportMetrics
 from etcdpy.api.peer.remote_member import LINK_HEARTBEAT_S, READ_TIMEOUT_S, WRITE_TIMEOUT_S, RemoteMember
+from etcdpy.api.peer.streams import group_by_receiver
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.raft.messages import Message, MessageType
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from etcdpy.api.peer.local_member import LocalMember
     from etcdpy.config.logs.logger import Logger
+    from etcdpy.raft.messages import Message
 
 
 class PeerTransport:
@@ -61,12 +62,10 @@ class PeerTransport:
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send a batch of messages, leaving out any that are redundant."""
-        if len(messages) > 1:
-            messages = drop_redundant(messages)
-        for message in messages:
-            remote = self._remotes.get(message.to) or self._unconfigured.get(message.to)
-            if remote is not None and not self._local_member.is_removed(message.to):
-                remote.send(message)
+        for member_id, batch in group_by_receiver(messages).items():
+            remote = self._remotes.get(member_id) or self._unconfigured.get(member_id)
+            if remote is not None and not self._local_member.is_removed(member_id):
+                remote.send(*batch)
 
     # Members.
 
@@ -160,36 +159,3 @@ class PeerTransport:
         self._unconfigured.clear()
         await asyncio.gather(*self._stopping, *(remote.stop() for remote in remotes))
         await self.client.close()
-
-
-def drop_redundant(messages: Sequence[Message]) -> list[Message]:
-    """Drop the messages that a later message in the batch supersedes, and return the rest.
-
-    Only the last append response to each member matters. An append without entries carries only the commit
-    index, so it is redundant if another append at the same log position follows.
-    """
-    responded: set[int] = set()
-    next_appends: dict[int, Message] = {}
-    kept = []
-    for message in reversed(messages):
-        if message.type is MessageType.APP_RESP:
-            if message.to in responded:
-                continue
-            responded.add(message.to)
-        elif message.type is MessageType.APP:
-            following = next_appends.get(message.to)
-            if not message.entries and following is not None and _continues(message, following):
-                continue
-            next_appends[message.to] = message
-        kept.append(message)
-    kept.reverse()
-    return kept
-
-
-def _continues(message: Message, following: Message) -> bool:
-    return (
-        following.index == message.index
-        and following.term == message.term
-        and following.log_term == message.log_term
-        and following.commit >= message.commit
-    )

@@ -15,8 +15,15 @@ from etcdpy.api.peer import listener, probing
 from etcdpy.api.peer.codec import MessageEncoder
 from etcdpy.api.peer.listener import PeerListener
 from etcdpy.api.peer.metrics import PeerMetrics
-from etcdpy.api.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS, StreamWriter
-from etcdpy.api.peer.transport import PeerTransport, drop_redundant
+from etcdpy.api.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS
+from etcdpy.api.peer.streams import (
+    CHUNK_BYTES,
+    MESSAGE_STREAM,
+    STREAM_BUFFER_BYTES_MAX,
+    StreamWriter,
+    drop_redundant,
+)
+from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.config.logs.logger import Logger
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import close_listeners
@@ -314,14 +321,15 @@ def test_lost_peer_is_reported_and_reconnected() -> None:
 def test_stream_is_reopened_after_an_exception_in_the_receiver() -> None:
     async def scenario() -> None:
         async with pair() as (one, two):
-            await connect(one, two)
             step = two.member.step
 
             def fail(message: Message) -> None:
-                two.member.step = step  # type: ignore[method-assign]
-                raise AssertionError("an invariant does not hold")
+                if not two.transport.metrics.peer(1).received_failures:
+                    raise AssertionError("an invariant does not hold")
+                step(message)
 
             two.member.step = fail  # type: ignore[method-assign]
+            await connect(one, two)
             one.transport.send([heartbeat(2, 1)])
             await wait_until(lambda: two.transport.metrics.peer(1).received_failures)
 
@@ -502,8 +510,10 @@ class FakeTransport:
     def __init__(self) -> None:
         self.buffered = 0
         self.aborted = False
+        self.writes: list[bytes] = []
 
     def write(self, data: bytes) -> None:
+        self.writes.append(data)
         self.buffered += len(data)
 
     def get_write_buffer_size(self) -> int:
@@ -514,6 +524,28 @@ class FakeTransport:
 
     def abort(self) -> None:
         self.aborted = True
+
+
+def test_messages_of_a_batch_share_a_write_until_the_buffer_is_full() -> None:
+    async def scenario() -> None:
+        member, stream = FakeMember(1), FakeTransport()
+        transport = PeerTransport(member, [CLOSED_URL], Logger.silent())
+        transport.add(2, [CLOSED_URL])
+        transport.find(2).attach(MESSAGE_STREAM, stream)
+        large = append(2, 5, 5, Entry(1, 6, data=bytes(CHUNK_BYTES)))
+        batch = [heartbeat(2, 1), heartbeat(2, 2), large, heartbeat(2, 3)]
+        transport.send(batch)
+        frames = [MessageEncoder().encode(message) for message in batch]
+        assert stream.writes == [
+            b"%x\r\n%b\r\n" % (len(one), one) for one in (b"".join(frames[:3]), frames[3])
+        ]
+        stream.buffered = STREAM_BUFFER_BYTES_MAX
+        transport.send([large, heartbeat(2, 4)])
+        assert len(stream.writes) == 3
+        assert member.unreachable.qsize() == 1
+        await transport.stop()
+
+    run(scenario)
 
 
 def test_stream_is_stuck_when_no_data_is_sent_for_the_write_timeout() -> None:

@@ -1,0 +1,188 @@
+"""The path of each Raft message through the streams between two members. `remote_member` opens the streams.
+
+The messages of one batch share a write, because a TLS record and a system call cost more than a message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.raft.messages import Message, MessageType
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
+    from etcdpy.api.peer.metrics import PeerMetrics
+
+MESSAGE_STREAM: Final = "message"
+APP_STREAM: Final = "msgapp"
+
+# Maximum data buffered for a peer that is not reading. etcd's limit is 4096 messages of any size.
+STREAM_BUFFER_BYTES_MAX: Final = 64 * 1024 * 1024
+# Frames are written as soon as they add up to this size, which limits the memory for joining them.
+CHUNK_BYTES: Final = 64 * 1024
+
+
+class StreamWriter:
+    """Writes messages to a stream that the peer has opened. A stream is an endless chunked HTTP response."""
+
+    def __init__(
+        self, transport: asyncio.Transport, encoder: MessageEncoder | AppEncoder, metrics: PeerMetrics
+    ) -> None:
+        self._metrics = metrics
+        self._transport = transport
+        self._encoder = encoder
+        self._frames: list[bytes] = []
+        self._frame_bytes = 0
+        self._written = 0
+        # Total bytes written to the socket, and the time when that total last grew.
+        self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
+        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether messages can be written."""
+        return not self.closed.done() and not self._transport.is_closing()
+
+    def add(self, message: Message) -> bool:
+        """Queue a message until `flush`. Return False if the buffer is full."""
+        if not self._frames and self._transport.get_write_buffer_size() > STREAM_BUFFER_BYTES_MAX:
+            return False
+        frame = self._encoder.encode(message)
+        self._frames.append(frame)
+        self._frame_bytes += len(frame)
+        if self._frame_bytes >= CHUNK_BYTES:
+            self.flush()
+        return True
+
+    def flush(self) -> None:
+        """Write the queued messages as one chunk."""
+        if self._frames:
+            frames, size = self._frames, self._frame_bytes
+            self._frames, self._frame_bytes = [], 0
+            self._write_chunk(frames, size)
+
+    def write_heartbeat(self) -> None:
+        """Write a link heartbeat, which keeps the peer's read timeout from expiring."""
+        self._write_chunk([self._encoder.heartbeat], len(self._encoder.heartbeat))
+
+    def _write_chunk(self, frames: list[bytes], size: int) -> None:
+        chunk = b"".join([f"{size:x}\r\n".encode(), *frames, b"\r\n"])
+        self._written += len(chunk)
+        self._metrics.sent_bytes += size
+        self._transport.write(chunk)
+
+    def is_stuck(self, now: float, timeout_s: float) -> bool:
+        """Return whether data is buffered and none of it could be sent for longer than the timeout."""
+        buffered = self._transport.get_write_buffer_size()
+        sent = self._written - buffered
+        if sent > self._sent or not buffered:
+            self._sent, self._sent_at = sent, now
+        return now - self._sent_at > timeout_s
+
+    def abort(self) -> None:
+        """Close the connection and discard the buffered data."""
+        self._transport.abort()
+        self.close()
+
+    def close(self) -> None:
+        if not self.closed.done():
+            self.closed.set_result(None)
+
+
+class StreamReader:
+    """Decodes a stream that we have opened, and passes its messages to `step`.
+
+    Args:
+        unknown_metrics: counts the bytes that complete no message.
+    """
+
+    def __init__(
+        self,
+        decoder: MessageDecoder | AppDecoder,
+        step: Callable[[Message], None],
+        metrics: PeerMetrics,
+        unknown_metrics: PeerMetrics,
+    ) -> None:
+        self._decoder = decoder
+        self._step = step
+        self._metrics = metrics
+        self._unknown_metrics = unknown_metrics
+
+    def receive(self, data: bytes) -> None:
+        """Process the next bytes of the stream. Raises MalformedStream."""
+        metrics = self._unknown_metrics
+        for message in self._decoder.feed(data):
+            metrics = self._metrics
+            self._step(message)
+        metrics.received_bytes += len(data)
+
+
+def write_messages(
+    writers: dict[str, StreamWriter], messages: Sequence[Message], on_dropped: Callable[[], None]
+) -> list[Message]:
+    """Write messages to the open streams of one member, and return those that no stream can carry.
+
+    Args:
+        on_dropped: called for each message whose stream is full because the peer reads too slowly.
+    """
+    general = open_writer(writers, MESSAGE_STREAM)
+    rest = []
+    for message in messages:
+        writer = (open_writer(writers, APP_STREAM) or general) if message.type is MessageType.APP else general
+        if writer is None or message.type is MessageType.SNAP:
+            rest.append(message)
+        elif not writer.add(message):
+            on_dropped()
+    for used in writers.values():
+        used.flush()
+    return rest
+
+
+def open_writer(writers: dict[str, StreamWriter], kind: str) -> StreamWriter | None:
+    """Return the writer of this kind, or None if its stream is not open."""
+    writer = writers.get(kind)
+    return writer if writer is not None and writer.is_open else None
+
+
+def group_by_receiver(messages: Sequence[Message]) -> dict[int, list[Message]]:
+    """Return the messages for each member in their order, leaving out any that are redundant."""
+    batches: dict[int, list[Message]] = {}
+    for message in drop_redundant(messages) if len(messages) > 1 else messages:
+        batches.setdefault(message.to, []).append(message)
+    return batches
+
+
+def drop_redundant(messages: Sequence[Message]) -> list[Message]:
+    """Drop the messages that a later message in the batch supersedes, and return the rest.
+
+    Only the last append response to each member matters. An append without entries carries only the commit
+    index, so it is redundant if another append at the same log position follows.
+    """
+    responded: set[int] = set()
+    next_appends: dict[int, Message] = {}
+    kept = []
+    for message in reversed(messages):
+        if message.type is MessageType.APP_RESP:
+            if message.to in responded:
+                continue
+            responded.add(message.to)
+        elif message.type is MessageType.APP:
+            following = next_appends.get(message.to)
+            if not message.entries and following is not None and _continues(message, following):
+                continue
+            next_appends[message.to] = message
+        kept.append(message)
+    kept.reverse()
+    return kept
+
+
+def _continues(message: Message, following: Message) -> bool:
+    return (
+        following.index == message.index
+        and following.term == message.term
+        and following.log_term == message.log_term
+        and following.commit >= message.commit
+    )
