@@ -12,8 +12,7 @@ import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.port.port import PortLimits
-from etcdpy.api.rpc.port.tls import ServerTls
-from etcdpy.api.rpc.port.tls_transport import REJECTIONS_LOGGED_PER_S
+from etcdpy.api.rpc.port.tls import REJECTIONS_LOGGED_PER_S, ServerTls
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import CIPHER_SUITES
 from etcdpy.net.tls.settings import OPENSSL_NAMES, SUITES_OF_TLS13, BadTls

@@ -209,6 +209,7 @@ async def test_handshakes_of_clients_that_have_gone_do_not_begin(tmp_path, monke
         assert handshakes.begun == 1
 
 
+@pytest.mark.patches
 @on_both_loops
 async def test_clients_that_have_left_the_kernels_queue_cost_few_handshakes(tmp_path, monkeypatch):
     monkeypatch.setattr(tls_transport, "ACCEPT_S", 60.0)

@@ -1,4 +1,4 @@
-"""Builds the TLS context of the client port and extracts user names from client certificates."""
+"""Builds the TLS context of the client port, extracts user names from certificates, and logs rejections."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from etcdpy.net.tls.setups import LoggingObserver, client_port_setup
 
 if TYPE_CHECKING:
     import ssl
+    from collections.abc import Callable
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
@@ -22,10 +23,30 @@ ALPN_PROTOCOLS = {
     ServedProtocols.GRPC: ("h2",),
     ServedProtocols.HTTP: ("http/1.1",),
 }
+# Maximum rejections logged per second. Anyone can cause a rejection, and must not be able to flood the log.
+REJECTIONS_LOGGED_PER_S = 10
 
 
 class ClientRejected(Exception):
     """The client's certificate is valid, but its common name cannot be decoded."""
+
+
+class RejectionLog:
+    """Logs why clients were rejected, at a limited rate."""
+
+    def __init__(self, log: Logger, clock: Callable[[], float]) -> None:
+        self._log = log
+        self._clock = clock
+        self._second = self._count = 0
+
+    def add(self, peer: object, reason: str) -> None:
+        second = int(self._clock())
+        if second != self._second:
+            self._second, self._count = second, 0
+        self._count += 1
+        if self._count <= REJECTIONS_LOGGED_PER_S:
+            remote = f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else str(peer)
+            self._log.warn("rejected connection on client endpoint", remote_addr=remote, error=reason)
 
 
 class ServerTls:

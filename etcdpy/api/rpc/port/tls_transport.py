@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from etcdpy.api.rpc.port.connection import TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
-from etcdpy.api.rpc.port.tls import ClientRejected
+from etcdpy.api.rpc.port.tls import ClientRejected, RejectionLog
 from etcdpy.server.caller_queue import CallerQueue
 
 if TYPE_CHECKING:
@@ -28,18 +28,16 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.tls import ServerTls
     from etcdpy.config.logs.logger import Logger
 
-# Maximum rejections logged per second. Anyone can cause a rejection, and must not be able to flood the log.
-REJECTIONS_LOGGED_PER_S = 10
 # Accepting connections takes priority over handshakes for this long. uvloop accepts one connection per
 # iteration. If every iteration also ran a handshake, a burst of connections would pile up in the kernel's
 # FIFO queue, including connections from clients that have already given up.
-ACCEPT_S = 0.003
-RECORD_BYTES = 16 * 1024
+ACCEPT_S: Final = 0.003
+RECORD_BYTES: Final = 16 * 1024
 # Maximum bytes that encryption adds to a TLS record.
-RECORD_OVERHEAD_BYTES = 2048
-RECORD_HEADER_BYTES = 5
+RECORD_OVERHEAD_BYTES: Final = 2048
+RECORD_HEADER_BYTES: Final = 5
 # Maximum consecutive TLS records without application data, such as key updates. Go has the same limit.
-EMPTY_RECORDS_MAX = 16
+EMPTY_RECORDS_MAX: Final = 16
 
 
 class TlsListener:
@@ -49,9 +47,7 @@ class TlsListener:
         self.port = port
         self.protocols = protocols
         self.tls = tls
-        self._log = log
-        self._logged_second = 0
-        self._logged_count = 0
+        self.rejections = RejectionLog(log, port.loop.time)
         self.waiting: CallerQueue[TlsTransport] = CallerQueue(port.loop.time)
         """Connections whose ClientHello has not been answered."""
         self._is_scheduled = False
@@ -93,18 +89,8 @@ class TlsListener:
             if self.waiting:
                 self._schedule()
 
-    def reject(self, peer: object, reason: str) -> None:
-        """Log why a client was rejected."""
-        second = int(self.port.loop.time())
-        if second != self._logged_second:
-            self._logged_second, self._logged_count = second, 0
-        self._logged_count += 1
-        if self._logged_count <= REJECTIONS_LOGGED_PER_S:
-            remote = f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else str(peer)
-            self._log.warn("rejected connection on client endpoint", remote_addr=remote, error=reason)
 
-
-class TlsTransport(asyncio.Transport, asyncio.Protocol):
+class TlsTransport(asyncio.Protocol):
     """One TLS connection. After the handshake, a `Connection` replaces this object in the port's registry."""
 
     __slots__ = (
@@ -126,7 +112,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     )
 
     def __init__(self, listener: TlsListener) -> None:
-        super().__init__()
         self._listener = listener
         self._raw: asyncio.Transport
         self._incoming = ssl.MemoryBIO()
@@ -266,10 +251,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         connection = Connection(listener.port, listener.protocols, is_secure=True, certificate_name=name)
         self._listener.port.replace(self, connection)
         self._protocol = connection
-        connection.start(self)
+        connection.start(cast("asyncio.Transport", self))
 
     def _reject(self, reason: str) -> None:
-        self._listener.reject(self._raw.get_extra_info("peername"), reason)
+        self._listener.rejections.add(self._raw.get_extra_info("peername"), reason)
         self._closed_at = self._listener.port.loop.time()
         self._raw.close()
 
@@ -299,7 +284,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._protocol.connection_lost(error)
         else:
             if self._closed_at is None:
-                self._listener.reject(self._raw.get_extra_info("peername"), str(error or "EOF"))
+                self._listener.rejections.add(self._raw.get_extra_info("peername"), str(error or "EOF"))
             self._listener.waiting.discard(self)
             self._listener.port.remove(self)
         self._closed_at = self._opened_at
