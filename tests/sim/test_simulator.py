@@ -38,7 +38,7 @@ def check(seed: int, members: int, turns: int) -> run.Outcome:
 def test_clusters_are_correct_under_faults() -> None:
     outcomes = [check(seed, run.size_of(seed), TURNS) for seed in range(1, SEEDS + 1)]
     # Every change of the member changes which seeds have the rare events.
-    while len(missing_events(outcomes)) > MISSING_EVENTS_MAX and (seed := len(outcomes) + 1) <= 3 * SEEDS:
+    while lacks_faults(outcomes) and (seed := len(outcomes) + 1) <= 3 * SEEDS:
         outcomes.append(check(seed, run.size_of(seed), TURNS))
     # A run without events would be correct, too.
     assert sum(outcome.commits for outcome in outcomes) > SEEDS * 20
@@ -47,6 +47,11 @@ def test_clusters_are_correct_under_faults() -> None:
     assert sum(outcome.calls for outcome in outcomes) > SEEDS * 20
     assert not any(outcome.undecided for outcome in outcomes)
     assert len(missing_events(outcomes)) <= MISSING_EVENTS_MAX, missing_events(outcomes)
+
+
+def lacks_faults(outcomes: list[run.Outcome]) -> bool:
+    crashes = sum(outcome.crashes for outcome in outcomes)
+    return crashes <= SEEDS or len(missing_events(outcomes)) > MISSING_EVENTS_MAX
 
 
 def missing_events(outcomes: list[run.Outcome]) -> frozenset[str]:
