@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.programs import candidate_kind
 from tests.support.quorum import MixedCluster
+from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
 from .incidents.scene import Figures, Scene
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 
 POD_BYTES, NAMESPACE_PODS, BATCH = 15_000, 6_400, 64
 WAIT_S_MAX = 3600
+COMPACTIONS = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
 MIB = 1 << 20
 LIMITS = {"start_s": 2, "own_mib": 500, "renew_wait_ms": 250, "lost_share": 0.1, "failed": 0, "lost": 0}
 
@@ -172,9 +174,15 @@ class Store:
         return {"rate": load.rate, "p99_ms": load.p99_ms}
 
     def _compact(self) -> float:
+        """Compact as Kubernetes does, without `physical`. Return the time until the records are removed."""
+
+        def count() -> float:
+            return scrape(self._member.endpoint).values[COMPACTIONS, ()]
+
+        before, began = count(), time.monotonic()
         with self._scene.client(self._member) as client:
-            request, began = pb.CompactionRequest(revision=client.revision(), physical=True), time.monotonic()
-            client.call(request, WAIT_S_MAX)
+            client.call(pb.CompactionRequest(revision=client.revision()), WAIT_S_MAX)
+        eventually(lambda: count() > before, WAIT_S_MAX)
         return time.monotonic() - began
 
     def _ctl(self, *arguments: str) -> None:

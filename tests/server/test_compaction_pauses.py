@@ -8,8 +8,6 @@ from tests.server.three_members import ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
-STEP_S = 0.004
-
 
 class Pauses(list):
     """A timer that only records its delays."""
@@ -27,19 +25,20 @@ def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatc
     member.clock, volumes.writable_bytes, member.state.quota.limit_bytes = lambda: now[0], None, 1 << 30
 
     def compact(_rows_max):
-        now[0] += STEP_S
+        now[0] += step_s
         return True
 
     def factor_after(writes):
         now[0] += 0.01
         member.applied_index += writes
         compactions._step()
-        return round(pauses[-1] / STEP_S)
+        return round(pauses[-1] / step_s)
 
-    compactions._compact = compact
+    compactions._compact, step_s = compact, 0.004
     assert [factor_after(writes) for writes in (0, 5, 30, 5)] == [1, 1, BUSY_PAUSE_FACTOR, 1]
     for owner, name, value in [
         (compactor, "revision", 2),
+        (compactions, "_callbacks", [list]),
         (type(member.state.backend), "live_bytes", 700 << 20),
         (volumes, "writable_bytes", 1 << 20),
     ]:
@@ -47,3 +46,5 @@ def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatc
             patch.setattr(owner, name, value)
             assert factor_after(30) == 1
         assert factor_after(30) == BUSY_PAUSE_FACTOR
+    step_s = 2.0
+    assert factor_after(30) == 1

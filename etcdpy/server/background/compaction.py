@@ -29,6 +29,8 @@ COMPACTION_HOLD_QUOTA_SHARE = 0.8
 BUSY_WRITES_PER_S = 1000
 BUSY_PAUSE_FACTOR = 15
 BUSY_QUOTA_SHARE_MAX = 0.6
+# Nothing ends a pause early, so one slow step must not cause a long one.
+BUSY_PAUSE_S_MAX = 0.25
 
 
 class Compactions:
@@ -103,9 +105,9 @@ class Compactions:
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
         if has_more:
             self._is_sleeping = True
-            pause_s = BUSY_PAUSE_FACTOR * took_s if self._gives_way(began) else took_s
+            busy_s = min(BUSY_PAUSE_FACTOR * took_s, BUSY_PAUSE_S_MAX) if self._gives_way(began) else 0
             self._paused_at, self._paused_index = began + took_s, member.applied_index
-            self._timer.call_later(config.compaction_sleep_interval_s or pause_s, self._end_sleep)
+            self._timer.call_later(config.compaction_sleep_interval_s or max(took_s, busy_s), self._end_sleep)
         else:
             self._finish(self._started_at)
         return False
@@ -115,7 +117,7 @@ class Compactions:
         member, state = self._member, self._member.state
         is_behind = state.store.compactor.revision > self._started_revision
         is_filling = 0 < BUSY_QUOTA_SHARE_MAX * state.quota.limit_bytes <= state.backend.live_bytes
-        if is_behind or is_filling or self._volumes.writable_bytes is not None:
+        if is_behind or is_filling or self._callbacks or self._volumes.writable_bytes is not None:
             return False
         return member.applied_index - self._paused_index > BUSY_WRITES_PER_S * (now - self._paused_at)
 
