@@ -62,7 +62,7 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
                 if not has_resumed:
                     raise BadPages("a branch leads to the wrong leaf")
                 if rows and (leaves >= LEAVES_MAX or total_bytes >= VALUE_BYTES_MAX):
-                    break
+                    rows_max = len(rows)  # end at the next key, which confirms the order of the last one
     except (BadPages, IndexError, struct.error, OSError, OverflowError) as error:
         raise damaged(database.path, "a page of its records cannot be read") from error
     return rows

@@ -1,12 +1,13 @@
 """Outlines have the keys and sizes of the records, and a damaged page gives an error."""
 
+import os
 import random
 import re
 from contextlib import suppress
 
 import pytest
 
-from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 from etcdpy.storage.backend.outlines import read_outlines
 
 
@@ -70,3 +71,17 @@ def test_a_damaged_leaf_raises_nothing_but_backend_corrupt(backend):
                 outlines(backend)
             file.seek(place)
             file.write(data[place : place + 1])
+
+
+def test_a_key_that_is_out_of_order_counts_as_a_damaged_record(backend):
+    """Other damage would halt the member. Some of these keys end a step."""
+    keys = [b"%05d" % number for number in range(0, 4000, 10)]
+    backend.append(Bucket.KEY, [(key, bytes(700)) for key in keys])
+    data = backend.path.read_bytes()
+    with backend.path.open("r+b", buffering=0) as file:
+        for key in keys[300:340]:
+            place = data.index(key + bytes(700))
+            os.pwrite(file.fileno(), b"%05d" % (int(key) + 85), place)
+            with pytest.raises(DamagedRecord):
+                outlines(backend)
+            os.pwrite(file.fileno(), key, place)
