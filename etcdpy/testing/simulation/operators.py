@@ -12,6 +12,7 @@ from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.state.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
 from etcdpy.state.mvcc import MvccError
+from etcdpy.storage.backend import DamagedRecord
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.clients import WITHOUT_EFFECT
 
@@ -142,10 +143,15 @@ class HistoryOperator(Operator):
         compacted = store.compactor.hashes.find(revision)
         if compacted is not None and not compacted.leaves_keys:
             return  # this hash is not comparable with those of other members
-        if (
-            store.compactor.is_pending
-            and not store.range(b"\0", b"\0", revision=revision, count_only=True).count
-        ):
+        try:
+            is_empty = (
+                store.compactor.is_pending
+                and not store.range(b"\0", b"\0", revision=revision, count_only=True).count
+            )
+        except DamagedRecord as error:
+            process.api.guard.explain(error)
+            return
+        if is_empty:
             # As in etcd, the hash of a revision with no keys covers every record that compaction has not
             # deleted yet, so it can differ between members.
             return
