@@ -109,7 +109,13 @@ class Troubles:
     def revive(self, member):
         """Start a member with all links, because it serves only after it has reached a leader."""
         self.cluster.refuse(set())
+        received = self.cluster.relays[member.name].received
+        received.clear()
         self.cluster.start_member(member)
+        # Each stream that a peer opens makes etcd report that peer as active, until its own next dial fails.
+        peers = [self.ids[one.name] for one in self.cluster.running() if one is not member]
+        paths = [f"/raft/stream/{kind}/{peer:x}" for kind in ("message", "msgapp") for peer in peers]
+        eventually(lambda: all(path.encode() in received for path in paths))
 
 
 TROUBLES = (
