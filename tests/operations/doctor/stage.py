@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 from etcdpy.client import Client
+from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.ports import free_ports
 from tests.operations.doctor.relay import Relay
 from tests.support.console import enable_auth
@@ -48,10 +49,16 @@ class StagedCluster(MixedCluster):
         self.start_member(member)
 
     def change_value(self, member, old, new):
-        """Change bytes in the database of a member, as a failing disk does."""
+        """Change bytes in the database of a member, so that only a comparison of hashes finds it."""
         self.stop_member(member)
         path = self.directory / member.name / "member/snap/db"
-        path.write_bytes(path.read_bytes().replace(old, new))
+        if "etcdpy" in self.kind_of(member).name:  # with a new checksum, or the member would repair itself
+            backend = Backend.open(path)
+            for record, data in [row for row in backend.items(Bucket.KEY) if old in row[1]]:
+                backend.put(Bucket.KEY, record, data.replace(old, new))
+            backend.close()
+        else:
+            path.write_bytes(path.read_bytes().replace(old, new))
         self.start_member(member)
 
 

@@ -11,7 +11,7 @@ from etcdpy.client import Client, EtcdError, rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 from tests.operations.doctor.stage import Shared, Stage
-from tests.support.scrape import fetch, scrape
+from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.external]
@@ -19,7 +19,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.external]
 TIMING = ("--election-timeout=500", "--heartbeat-interval=50")
 LIMITS = ("--dial-timeout=2s", "--command-timeout=2s")
 VALUE = "A" * 40
-SIGNS_OF_DAMAGE = ("etcdpy_db_damaged", "etcdpy_db_recent_repairs")
 # A cluster that doctor makes no promise for gets several elections. A promised write gets all the time.
 UNPROMISED_S, PROMISED_S = 3, 60
 SHORT_SEEDS, SEEDS = (4,), range(24)
@@ -43,11 +42,7 @@ class Troubles:
         self.members_differ = True
 
     def changed_value(self):
-        member = self._one()
-        self.cluster.change_value(member, VALUE.encode(), b"B" * len(VALUE))
-        if "etcdpy" in self.cluster.kind_of(member).name:
-            # Otherwise doctor's own hash finds the damage, and its retry gets the hash of the repaired data.
-            eventually(lambda: any(scrape(member.endpoint).values[name, ()] for name in SIGNS_OF_DAMAGE))
+        self.cluster.change_value(self._one(), VALUE.encode(), b"B" * len(VALUE))
         self.members_differ = True
 
     def alarm(self):
