@@ -13,7 +13,7 @@ from itertools import islice
 from time import sleep
 from typing import Final
 
-from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
+from etcdpy.storage.backend.buckets import BUCKET_COUNT, CONSISTENT_INDEX, TERM, Bucket
 from etcdpy.storage.backend.shelves import MISSING, SHELF_KEYS_MAX, Changes, Shelves, between
 
 # For up to this many new keys in a block, inserting them one by one is faster than re-sorting the block.
@@ -22,7 +22,6 @@ BLOCK_KEYS_MAX: Final = 2048
 UNSHELVED_KEYS_MAX: Final = 4096
 # Number of changes freed per step, which takes about a millisecond.
 DISCARD_KEYS: Final = 8192
-BUCKET_COUNT: Final = len(Bucket)  # iterating over an enum is slow
 
 
 class Overlay:

@@ -31,6 +31,8 @@ class Bucket(IntEnum):
     SUMS = 17
 
 
+BUCKET_COUNT: Final = len(Bucket)  # iterating over an enum is slow
+
 NAMES: Final[dict[Bucket, bytes]] = {
     Bucket.KEY: b"key",
     Bucket.META: b"meta",

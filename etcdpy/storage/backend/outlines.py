@@ -24,8 +24,8 @@ LEAVES_MAX: Final = 64
 VALUE_BYTES_MAX: Final = 8 << 20
 # LMDB's own limit.
 _DEPTH_MAX: Final = 32
-_PAGE_BYTES: Final[int] = PAGE.size
-_NODE_BYTES: Final[int] = NODE.size
+_PAGE_HEADER_BYTES: Final[int] = PAGE.size
+_NODE_HEADER_BYTES: Final[int] = NODE.size
 
 
 def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) -> list[Row]:
@@ -89,15 +89,15 @@ def _leaves(database: Database, number: int, start: bytes, depth: int) -> Iterat
 
 
 def _node_count(page: bytes) -> int:
-    return (_read_u16(page, _PAGE_BYTES - 4) - _PAGE_BYTES) // 2
+    return (_read_u16(page, _PAGE_HEADER_BYTES - 4) - _PAGE_HEADER_BYTES) // 2
 
 
 def _node_at(page: bytes, place: int) -> int:
-    return _read_u16(page, _PAGE_BYTES + 2 * place)
+    return _read_u16(page, _PAGE_HEADER_BYTES + 2 * place)
 
 
 def _key_at(page: bytes, place: int) -> bytes:
-    start = _node_at(page, place) + _NODE_BYTES
+    start = _node_at(page, place) + _NODE_HEADER_BYTES
     return page[start : start + _read_u16(page, start - 2)]
 
 

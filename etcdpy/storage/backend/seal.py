@@ -10,14 +10,13 @@ from struct import Struct
 from typing import Any, Final
 from zlib import crc32
 
-from etcdpy.storage.backend.buckets import DIGESTED, Bucket
+from etcdpy.storage.backend.buckets import BUCKET_COUNT, DIGESTED
 
 SEAL_NAME: Final = b"seal"
 # A batch that deletes this key of SUMS, which never exists, sets `is_complete`.
 COMPLETE: Final = b"complete"
 _STORED: Final = Struct(f">Q?{len(DIGESTED)}Q")
 _NUMBERS: Final = [bucket.value for bucket in DIGESTED]
-_BUCKETS: Final = len(Bucket)
 
 
 class Seal:
@@ -33,7 +32,7 @@ class Seal:
     def __init__(self, txn_id: int, is_complete: bool, digests: list[int] | None = None) -> None:
         self.txn_id = txn_id
         self.is_complete = is_complete
-        self.digests = [0] * _BUCKETS if digests is None else digests
+        self.digests = [0] * BUCKET_COUNT if digests is None else digests
         self.is_stored = False
 
     def copy(self) -> "Seal":
