@@ -15,6 +15,7 @@ import pytest
 from etcdpy.client import AsyncClient, Client
 from etcdpy.client.transport import sync_transport
 from etcdpy.client.transport.async_transport import AsyncCondition, AsyncStream
+from tests.support.live_objects import live_objects
 from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
@@ -100,7 +101,7 @@ def test_stream_that_never_connects_leaves_no_task() -> None:
 def test_waits_that_time_out_leave_no_futures() -> None:
     def count_futures() -> int:
         gc.collect()
-        return sum(isinstance(one, asyncio.Future) for one in gc.get_objects())
+        return len(live_objects(asyncio.Future))
 
     async def scenario() -> None:
         condition = AsyncCondition()

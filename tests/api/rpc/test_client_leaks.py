@@ -24,6 +24,7 @@ from etcdpy.state.mvcc.watch import Watcher
 from tests.api.rpc.grpc_wire import pack_message
 from tests.api.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
 from tests.net.http2 import wire
+from tests.support.live_objects import live_objects
 from tests.support.pki import Authority
 from tests.support.waiting import wait_until
 
@@ -63,7 +64,7 @@ class ServerUnderTest:
         self.trust = trust
         self.tasks = len(asyncio.all_tasks())
         # Other tests of this process may still hold objects. The references keep their ids unique.
-        self._earlier = {id(one): one for one in counted_objects()}
+        self._earlier = {id(one): one for one in live_objects(COUNTED)}
 
     @property
     def url(self) -> str:
@@ -133,14 +134,10 @@ class ServerUnderTest:
         others = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
         assert len(others) + 1 <= self.tasks, others
         gc.collect()
-        alive = Counter(type(one).__name__ for one in counted_objects() if id(one) not in self._earlier)
+        alive = Counter(type(one).__name__ for one in live_objects(COUNTED) if id(one) not in self._earlier)
         per_connection = {"Connection", "GrpcConnection", "Engine", "TlsTransport"}
         assert set(alive) <= per_connection if connections else not alive, alive
         assert max(alive.values(), default=0) <= connections, alive
-
-
-def counted_objects() -> list[object]:
-    return [one for one in gc.get_objects() if isinstance(one, COUNTED)]
 
 
 def kill(peer: Peer) -> None:
