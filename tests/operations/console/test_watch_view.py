@@ -47,9 +47,14 @@ def test_events_appear_while_they_happen(console: Page, etcd_client: Client) -> 
     console.get_by_label("Contains").fill("XXX")
     expect(rows).to_have_count(1)
 
+    # Pressing the button ends the input. That changes the address, and the list is asked to draw again.
+    rows.get_by_role("link", name="/a/2").hover()
+    console.evaluate("addEventListener('hashchange', () => console.log('changed'))")
+    with console.expect_console_message(lambda message: message.text == "changed"):
+        console.mouse.down()
     # A browser allows few connections, so the watch ends with the view.
     with console.expect_event("requestfailed", lambda request: request.url.endswith("/v3/watch")):
-        rows.get_by_role("link", name="/a/2").click()
+        console.mouse.up()
     expect(console.get_by_role("heading", name="/a/2")).to_be_visible()
 
 

@@ -18,6 +18,7 @@ export class VirtualList {
   constructor({label, role, render, onActivate, onKey = () => {}, onScroll = () => {}}) {
     this.count = 0;
     this.active = 0;
+    this.retry = 0;
     this.rowHeight = ROW_HEIGHT;
     this.render = render;
     this.onActivate = onActivate;
@@ -49,8 +50,13 @@ export class VirtualList {
     this.refresh();
   }
 
-  /** Draw the rows in view again. */
+  /** Draw the rows in view again. This waits while a row is pressed, because replacing it would lose the click. */
   refresh() {
+    cancelAnimationFrame(this.retry);
+    if (this.rows.matches(":active")) {
+      this.retry = requestAnimationFrame(() => this.refresh());
+      return;
+    }
     const {scrollTop, clientHeight} = this.element;
     const first = Math.floor(scrollTop / this.rowHeight);
     const last = Math.min(this.count, Math.ceil((scrollTop + clientHeight) / this.rowHeight));
@@ -105,7 +111,7 @@ export class VirtualList {
   }
 
   #handleClick(event) {
-    // If a row is replaced between mouse down and mouse up, the click's target is not inside any row.
+    // If the mouse moves to another row while its button is down, the click's target is not inside any row.
     const row = event.target.closest("[data-index]");
     const top = this.rows.getBoundingClientRect().top;
     const index = row ? Number(row.dataset.index) : Math.floor((event.clientY - top) / this.rowHeight);

@@ -83,7 +83,7 @@ export class EventList {
   /** Move the events that have arrived into the list. */
   #draw() {
     const {element: view, rowHeight} = this.list;
-    // Do not redraw while a mouse button is down: the click would be lost if its row were replaced.
+    // While a mouse button is down, new events would scroll its row away.
     if (!this.arrivedCount || this.isPaused || view.matches(":active")) {
       this.#summarize();
       return;
