@@ -11,6 +11,7 @@ from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError
+from etcdpy.storage.backend.deletion import freed_in_background
 from etcdpy.storage.backend.environment import remove_file
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.residency import Residency
@@ -107,11 +108,13 @@ class DatabaseFiles:
             self.path.with_name(DAMAGED_NAME).hardlink_to(self.path)
 
     def drop_damaged(self) -> None:
-        with suppress(OSError):
-            self.path.with_name(DAMAGED_NAME).unlink()
+        path = self.path.with_name(DAMAGED_NAME)
+        with suppress(OSError), freed_in_background(path):
+            path.unlink()
 
     def install(self, index: int) -> None:
-        self.received.install(index, self.path)
+        with freed_in_background(self.path):
+            self.received.install(index, self.path)
         self._crash_note.clear()
 
     def clean(self, up_to_index: int | None = None) -> None:

@@ -35,6 +35,7 @@ Read `layers` first, then `backend`.
     checksums       checks of records and small buckets; `seal` stores what they need
     tally           the size that counts toward the quota
     defragment      copying into a dense file while writes continue
+    deletion        freeing a large file without stalling the disk
     disk_wait       ending a step that reads from the disk
     residency       keeping the file in the page cache, and `--memory-mlock`
 """

@@ -154,10 +154,12 @@ class Copy:
 
     def close(self) -> None:
         """Close the copy, and remove it if it has not replaced the source. No step may be running."""
-        if self._copy is not None:
-            self._copy.close()
-        if not self.is_placed:
-            remove_file(self._path)
+        try:
+            if not self.is_placed:
+                remove_file(self._path)  # first, so that closing frees the space in pieces
+        finally:
+            if self._copy is not None:
+                self._copy.close()
 
     def _check_room(self, needed_bytes: int) -> None:
         """Raise BackendFull if writing `needed_bytes` more would leave less than `keep_free_bytes` free.

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from threading import Lock
+from threading import Lock, Thread
 from typing import Any, Final
 
 import lmdb
@@ -20,6 +20,7 @@ from etcdpy.foundation.fsync import NO_ROOM, sync_path
 from etcdpy.storage.backend.address_space import fit_map
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TABLE_NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of
+from etcdpy.storage.backend.deletion import close_gradually, is_large
 from etcdpy.storage.backend.errors import (
     BackendCorrupt,
     BackendError,
@@ -219,7 +220,7 @@ class Database:
             if self.before_close is not None:
                 self.before_close()
             self.env.close()
-            os.close(self.descriptor)
+            close_gradually(self.descriptor)
 
     def while_open(self, action: Callable[[], None]) -> None:
         """Run `action` if the file is open, and keep other threads from closing it meanwhile."""
@@ -230,8 +231,12 @@ class Database:
     def _view_closed(self) -> None:
         with self._views_lock:
             self._views -= 1
-            unused = self._is_retired and self._views == 0
-        if unused:
+            if not (self._is_retired and self._views == 0 and self._is_open):
+                return
+            is_slow = is_large(self.descriptor)
+        if is_slow:  # the caller may be the event loop
+            Thread(target=self.close, name="file-deletion", daemon=True).start()
+        else:
             self.close()
 
 
@@ -262,7 +267,7 @@ def replace_file(source: Path, target: Path) -> None:
 
 
 def remove_file(path: Path) -> None:
-    """Remove a database that is not open."""
+    """Remove a database's files."""
     path.unlink(missing_ok=True)
     readers_of(path).unlink(missing_ok=True)
 

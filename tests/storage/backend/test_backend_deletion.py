@@ -1,0 +1,115 @@
+"""A large file is freed in pieces and off the event loop, but never while somebody can still read it."""
+
+import mmap
+import os
+import sys
+import threading
+from itertools import pairwise
+
+import pytest
+
+from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.defragment import Copy
+from etcdpy.storage.backend.deletion import LARGE_BYTES, PIECE_BYTES, freed_in_background
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's file leases")
+
+
+@pytest.fixture
+def truncations(monkeypatch):
+    """The size and the thread of each truncation."""
+    calls, truncate = [], os.ftruncate
+
+    def record(descriptor, size):
+        calls.append((size, threading.current_thread()))
+        truncate(descriptor, size)
+
+    monkeypatch.setattr(os, "ftruncate", record)
+    return calls
+
+
+@pytest.fixture
+def backend(tmp_path):
+    backend = Backend.open(tmp_path / "db")
+    backend.put(Bucket.LEASE, b"key", b"value")
+    backend.flush_sync()
+    os.truncate(backend.path, LARGE_BYTES + 1)
+    yield backend
+    backend.close()
+
+
+def wait_for_deletions():
+    for thread in threading.enumerate():
+        if thread.name == "file-deletion":
+            thread.join()
+
+
+def assert_freed_in_pieces(truncations):
+    sizes = [LARGE_BYTES + 1] + [size for size, _ in truncations]
+    assert sizes[-1] == 0
+    assert all(0 <= before - after <= PIECE_BYTES for before, after in pairwise(sizes))
+
+
+def defragment(backend):
+    answers = []
+    backend.defragment(answers.append)
+    assert answers == [None]
+    assert backend.get(Bucket.LEASE, b"key") == b"value"
+
+
+def test_a_defragmentation_frees_the_old_file_in_pieces(backend, truncations):
+    defragment(backend)
+    assert_freed_in_pieces(truncations)
+
+
+def test_the_last_view_leaves_the_old_file_to_a_thread(backend, truncations):
+    with backend.view() as view:
+        defragment(backend)
+        assert view.get(Bucket.LEASE, b"key") == b"value"
+        assert not truncations
+    wait_for_deletions()
+    assert_freed_in_pieces(truncations)
+    assert threading.current_thread() not in {thread for _, thread in truncations}
+
+
+def test_an_unfinished_copy_is_freed_in_pieces(backend, tmp_path, truncations):
+    copy = Copy(backend.database, backend.path, tmp_path / "copy", 1 << 30, 0, 0)
+    copy.step()
+    os.truncate(tmp_path / "copy", LARGE_BYTES + 1)
+    copy.close()
+    assert_freed_in_pieces(truncations)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["db", "db-lock"]
+
+
+def test_closing_a_database_leaves_its_file_whole(backend):
+    backend.close()
+    assert backend.path.stat().st_size == LARGE_BYTES + 1
+
+
+@pytest.mark.parametrize("keeper", ["link", "descriptor", "map"])
+def test_an_old_file_that_somebody_keeps_stays_whole(backend, tmp_path, keeper):
+    before = backend.path.read_bytes()
+    if keeper == "link":
+        (tmp_path / "kept").hardlink_to(backend.path)
+        defragment(backend)
+        assert (tmp_path / "kept").read_bytes() == before
+        return
+    with backend.path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data:
+        (file if keeper == "map" else data).close()
+        defragment(backend)
+        assert (data.size() if keeper == "map" else len(file.read())) == len(before)
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+def test_only_a_deleted_file_is_freed_in_the_background(tmp_path, truncations, is_deleted):
+    path = tmp_path / "file"
+    path.touch()
+    os.truncate(path, LARGE_BYTES + 1)
+    with freed_in_background(path):
+        if is_deleted:
+            path.unlink()
+    wait_for_deletions()
+    if is_deleted:
+        assert_freed_in_pieces(truncations)
+    else:
+        assert path.stat().st_size == LARGE_BYTES + 1
