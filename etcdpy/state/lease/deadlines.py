@@ -24,6 +24,7 @@ class Deadlines:
     def __init__(self) -> None:
         self._heap: list[tuple[float, int, int]] = []
         self._old_heap: list[tuple[float, int, int]] = []
+        self._cleared_heaps: list[list[tuple[float, int, int]]] = []
         self._serial_by_lease: dict[int, int] = {}
         self._next_serial = 0
 
@@ -33,7 +34,7 @@ class Deadlines:
     @property
     def entries(self) -> int:
         """The number of heap entries, including invalid ones."""
-        return len(self._heap) + len(self._old_heap)
+        return len(self._heap) + len(self._old_heap) + sum(len(heap) for heap in self._cleared_heaps)
 
     def schedule(self, lease_id: int, at: float) -> None:
         """Set the deadline of a lease, replacing any previous deadline."""
@@ -46,6 +47,11 @@ class Deadlines:
         """Remove the deadline of a lease, if it has one."""
         if self._serial_by_lease.pop(lease_id, None) is not None:
             self._maybe_rebuild()
+
+    def clear(self) -> None:
+        """Remove all deadlines. Each later change frees a few entries, because freeing them all is slow."""
+        self._cleared_heaps += [heap for heap in (self._heap, self._old_heap) if heap]
+        self._heap, self._old_heap, self._serial_by_lease = [], [], {}
 
     def has_due(self, now: float) -> bool:
         """Return whether the earliest entry, valid or not, is due at `now`."""
@@ -65,7 +71,11 @@ class Deadlines:
         return old if old and (not heap or old[0] < heap[0]) else heap
 
     def _maybe_rebuild(self) -> None:
-        old, serials = self._old_heap, self._serial_by_lease
+        cleared, old, serials = self._cleared_heaps, self._old_heap, self._serial_by_lease
+        if cleared:
+            del cleared[-1][-REBUILD_ENTRIES_PER_CHANGE:]
+            if not cleared[-1]:
+                cleared.pop()
         if not old:
             if len(self._heap) >= REBUILD_ENTRIES_MIN + 2 * len(serials):
                 self._heap, self._old_heap = old, self._heap

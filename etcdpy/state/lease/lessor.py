@@ -333,6 +333,8 @@ class Lessor:
         self._promotions += 1
         timing = self._timing
         timing.promotion, timing.resumed_at = self._promotions, now + extend_s
+        self._deadlines.clear()
+        self._checkpoints.clear()
         self._unqueued = self.leases()
         self._inherited = len(self._unqueued)
         self._call_role_waiters()
@@ -341,7 +343,7 @@ class Lessor:
         """Stop being primary: clear all deadlines and run the `when_revoked` callbacks."""
         self.is_primary = False
         self._timing.promotion = 0
-        # Keep the queues, because freeing them is slow. The next promotion reschedules every lease.
+        # Keep the queues until the next promotion, because freeing them at once is slow.
         self._unqueued = []
         self._checkpointing.clear()
         for lease_id in list(self._revoke_waiters):

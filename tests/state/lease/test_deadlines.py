@@ -12,6 +12,7 @@ ids = st.integers(1, 6)
 steps = st.one_of(
     st.tuples(st.just("schedule"), ids, st.integers(0, 20)),
     st.tuples(st.just("forget"), ids, st.just(0)),
+    st.tuples(st.just("clear"), ids, st.just(0)),
     st.tuples(st.just("pop"), ids, st.integers(0, 20)),
 )
 
@@ -35,6 +36,9 @@ def test_queue_gives_the_same_results_as_a_dictionary(history: list[tuple[str, i
         elif verb == "forget":
             deadlines.forget(lease_id)
             model.pop(lease_id, None)
+        elif verb == "clear":
+            deadlines.clear()
+            model.clear()
         else:
             due = min((when, lease) for lease, when in model.items()) if model else None
             expected = due[1] if due is not None and due[0][0] <= at else None
@@ -66,3 +70,17 @@ def test_rebuild_is_spread_over_many_changes_and_keeps_the_order() -> None:
     assert deadlines.entries < 3000
     found = list(iter(lambda: pop_due(deadlines, 3000), None))
     assert found == sorted(range(1700, 3000), key=lambda lease_id: lease_id * 7 % 3000)
+
+
+def test_cleared_entries_are_never_due_and_are_freed_over_many_changes() -> None:
+    deadlines = Deadlines()
+    for lease_id in range(1000):
+        deadlines.schedule(lease_id, 0)
+    deadlines.clear()
+    assert not deadlines.has_due(0)
+    assert deadlines.entries == 1000
+    for lease_id in range(1000):
+        before = deadlines.entries
+        deadlines.schedule(lease_id, 1)
+        assert before - deadlines.entries < REBUILD_ENTRIES_PER_CHANGE
+    assert deadlines.entries == 1000

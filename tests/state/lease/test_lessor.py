@@ -192,6 +192,34 @@ def test_after_a_promotion_many_leases_expire_on_time_in_short_steps(backend: An
     assert sorted(found) == list(range(2, 4001))
 
 
+def promoted_again(backend: Any, ttl: int) -> Lessor:
+    """Return a lessor that has queued 100 leases at time 0, and is promoted again at 1000 with 5 s extra."""
+    lessor = Lessor(backend, TTL_MIN_S, rows_max=10)
+    lessor.promote(0.0, 5.0)
+    for lease_id in range(1, 101):
+        grant(lessor, lease_id, ttl, now=0.0)
+    lessor.demote()
+    lessor.promote(1000.0, 5.0)
+    return lessor
+
+
+def test_deadlines_of_an_earlier_promotion_take_no_steps(backend: Any) -> None:
+    lessor = promoted_again(backend, ttl=10)
+    while lessor.unqueued:
+        assert lessor.expired(1000.0) == []
+    assert [len(lessor.expired(1015.0)) for _ in range(11)] == [10] * 10 + [0]
+
+
+def test_deadline_of_an_earlier_promotion_does_not_shorten_the_extension(backend: Any) -> None:
+    lessor = promoted_again(backend, ttl=10)
+    lessor.renew(1, 1000.0)
+    assert lessor.expired(1014.0) == []
+
+
+def test_checkpoints_of_an_earlier_promotion_are_not_due(backend: Any) -> None:
+    assert not promoted_again(backend, ttl=600).has_checkpoints_due(1000.0)
+
+
 def stall(lessor: Lessor, start: float, seconds: float) -> None:
     lessor.stalls.check(start - 0.1, start)
     lessor.stalls.check(start + seconds, inf)
