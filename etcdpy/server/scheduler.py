@@ -2,9 +2,10 @@
 
 A member has one event loop, so a long step would stall heartbeats, renewals and health checks. Work that
 grows with the data is therefore split into steps of about `rows_max` rows. In one event loop iteration, the
-scheduler runs the steps of one kind of work for a time slice of `SLICE_S`. The kinds are served round-robin.
-Everything else, such as Raft messages and renewals, runs in every iteration. Within a kind, users are served
-round-robin, as are each user's connections, so a user who floods the member mostly delays their own work.
+scheduler runs the steps of one kind of work for a time slice of `SLICE_S`. The kinds are served round-robin,
+but an *urgent* job gets every second slice until it is done. Everything else, such as Raft messages and
+renewals, runs in every iteration. Within a kind, users are served round-robin, as are each user's
+connections, so a user who floods the member mostly delays their own work.
 
 A request needs several iterations, for example to be read, forwarded and answered. A full slice is therefore
 followed by a few *free iterations* without a slice, so that the request waits for only one slice instead of
@@ -42,6 +43,7 @@ ROWS_MAX: Final = 1024
 # does not have to wait while every large range takes a step.
 CALLS: Final = "calls"
 LONG_CALLS: Final = "long_calls"
+_ALL_KINDS: Final = 1 << 20
 
 
 class Lane:
@@ -64,6 +66,7 @@ class Work:
         size: the number of queued steps.
         backlog: returns the number of waiting items, such as RPCs, entries or watchers.
         busy_s: the total time spent in its steps.
+        yields_to: the maximum number of other kinds that run between two of its slices while it has steps.
     """
 
     def __init__(self, name: str, backlog: Callable[[], int] | None = None) -> None:
@@ -71,6 +74,7 @@ class Work:
         self.size = 0
         self.backlog: Callable[[], int] = backlog or (lambda: self.size)
         self.busy_s = 0.0
+        self.yields_to = _ALL_KINDS
         self._own_lane = Lane()
         # The lanes that have queued steps, keyed by user (or by the lane itself if it has no user), and the
         # round-robin order of those keys.
@@ -149,9 +153,16 @@ class Scheduler:
         self._longest_name = ""
         self._longest_s = 0.0
 
-    def job(self, name: str, step: Callable[[], bool], backlog: Callable[[], int]) -> Job:
-        """Register a job as a new kind of work. `step` returns whether it has more work ready."""
+    def job(
+        self, name: str, step: Callable[[], bool], backlog: Callable[[], int], *, is_urgent: bool = False
+    ) -> Job:
+        """Register a job as a new kind of work. `step` returns whether it has more work ready.
+
+        Only one job may be urgent, because two would take all slices between them.
+        """
         work = Work(name, backlog)
+        if is_urgent:
+            work.yields_to = 1
         self.kinds.append(work)
         return Job(self, work, step)
 
@@ -222,7 +233,7 @@ class Scheduler:
             self._free_until = began + took_s + FREE_SHARE * self._slice_s
             self._turns.popleft()
             if work.size:
-                self._turns.append(work)
+                self._turns.insert(work.yields_to, work)
             if self._turns:
                 self._schedule()
 

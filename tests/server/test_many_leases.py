@@ -51,6 +51,27 @@ def test_expiry_does_not_wait_for_a_long_heartbeat_interval():
     assert lessor.lookup(LEASE) is None
 
 
+def test_busy_jobs_take_one_step_in_all_between_two_batches_of_expired_leases():
+    cluster = ThreeMembers(rows_max=5)
+    leader = cluster.elect()
+    lessor, unexpired = leader.member.state.lessor, []
+    for lease_id in range(1, 31):
+        leader.propose("lease_grant", pb.LeaseGrantRequest(ID=lease_id, TTL=TTL_S))
+    cluster.run_until(lambda: len(lessor) == 30)
+    lessor.promote(cluster.clock.now, 0.0)  # gives all leases the same deadline
+
+    def step():
+        unexpired.append(sum(not lease.has_expired for lease in lessor.leases()))
+        return unexpired[-1] > 0
+
+    for name in "abcd":
+        leader.member.scheduler.job(name, step, int).wake()
+    cluster.run_until(lambda: len(lessor) == 0)
+    between_batches = [count for count in unexpired if 0 < count < 30]
+    assert between_batches
+    assert len(between_batches) == len(set(between_batches))
+
+
 @pytest.mark.parametrize("is_applied", [True, False])
 def test_a_renewal_is_confirmed_only_when_no_checkpoint_can_undo_it(is_applied):
     cluster = ThreeMembers()

@@ -59,6 +59,14 @@ def test_kinds_share_the_time_and_one_alone_gets_all_of_it():
     assert loop.scheduler.take_longest() == ("", 0.0)
 
 
+def test_an_urgent_job_gets_every_second_slice_and_the_others_share_the_rest():
+    loop = Loop()
+    for name in "abc":
+        loop.scheduler.job(name, loop.step(name, times=2), int).wake()
+    loop.scheduler.job("urgent", loop.step("U", times=6), int, is_urgent=True).wake()
+    assert "".join(loop.iterations()) == "abcUaUbUcUUU"
+
+
 def test_a_request_of_several_iterations_waits_for_one_slice():
     loop = Loop()
     loop.scheduler.job("long", loop.step("L", times=9), int).wake()

@@ -39,7 +39,8 @@ class LeaseExpiry:
         # value at the last check, and `_served_before` is its value at the check before that.
         self._applied_until = self._served_until = self._served_before = 0.0
         self._was_confirmed = True
-        self._job = member.scheduler.job("leases", self._step, self._backlog)
+        # Urgent, so that the time to find an expired lease does not grow with the number of busy jobs.
+        self._job = member.scheduler.job("leases", self._step, self._backlog, is_urgent=True)
 
     def tick(self, now: float) -> None:
         """Check for expired leases and due checkpoints. Called once per heartbeat interval."""

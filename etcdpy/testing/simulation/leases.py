@@ -26,7 +26,7 @@ TTLS_S = (1, 2, 2, 4)
 LEAVES = 0.03
 # The leader must revoke an expired lease within this time, plus the time to revoke earlier expired leases.
 END_S = 0.5
-# Maximum time per batch of revocations, which takes two steps: one to propose and one to apply.
+# Maximum time per batch of revocations, which takes two steps: its own and one of any other work.
 REVOKING_STEP_S = 2 * STEP_S_MAX
 
 

@@ -71,7 +71,7 @@ STALL_S = 0.2
 # One turn may touch at most this many steps' worth of rows. The margin is needed because a step scans rows
 # before it writes them, and a small entry is never interrupted.
 TURN_STEPS_MAX = 8
-# Maximum time between two steps of a long-running task, in runs with small steps.
+# Maximum time between two slices of the scheduler, in runs with small steps. Each slice is one step.
 STEP_S_MAX = 0.01
 
 
