@@ -14,7 +14,7 @@ from etcdpy.server.space.quota_compaction import HistorySearch
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
-from etcdpy.storage.backend import Bucket, disk_wait
+from etcdpy.storage.backend import BackendCorrupt, Bucket, disk_wait
 from etcdpy.storage.backend.mapping import Mapping
 from tests.server.test_stepped_write import State
 from tests.server.three_members import ThreeMembers
@@ -112,6 +112,22 @@ def test_background_scans(state, slow_disk):
     findings = list(CrossCheck(state.backend, state.backend.explain, 1024).steps())
     assert len(findings) >= 4 * STEPS_MIN
     assert not any(findings)
+
+
+def test_page_checks_stop_between_the_large_values_of_a_leaf(state, slow_disk):
+    assert len(list(state.backend.check_table_pages())) >= 2 * STEPS_MIN
+
+
+def test_page_checks_that_stop_skip_no_value(state, slow_disk):
+    data, size = state.backend.path.read_bytes(), state.backend.database.page_bytes
+    starts = [start for start in range(0, len(data), size) if b"new" * 900 in data[start : start + size]]
+    with state.backend.path.open("r+b", buffering=0) as file:
+        for start in starts[:40]:  # more than a step's worth
+            os.pwrite(file.fileno(), bytes(8), start)
+            with pytest.raises(BackendCorrupt, match=f"page {start // size} has the wrong page number"):
+                list(state.backend.check_table_pages())
+            os.pwrite(file.fileno(), data[start : start + 8], start)
+    assert len(starts) >= 40
 
 
 def test_previous_values_of_events(state, slow_disk):

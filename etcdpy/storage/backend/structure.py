@@ -128,7 +128,10 @@ class TableCheck:
         self.check_part(name, b"", 0)
 
     def check_part(self, name: bytes, start: bytes, leaves_max: int) -> bytes | None:
-        """Check up to `leaves_max` leaves (0 for all) from `start`. Return the next start, if any."""
+        """Check up to `leaves_max` leaves (0 for all) from `start`. Return the next start, if any.
+
+        A limited part also ends when it has waited for the disk, even in the middle of a leaf.
+        """
         try:
             if len(self.tables.get(name, b"")) != TABLE.size:
                 raise BadPages("its descriptor cannot be read")
@@ -176,7 +179,11 @@ class TableCheck:
             offsets: list[int] = memoryview(page)[PAGE.size : lower].cast("H").tolist()
             try:
                 if flags == LEAF:
-                    self._check_leaf(page, offsets, low, high, tables, is_numbered)
+                    for key, first_page, size in _check_leaf(page, offsets, low, high, tables, is_numbered):
+                        if leaves_max and self._has_waited and key > start:
+                            return key
+                        if key >= start:
+                            self._check_value(first_page, size)
                     found, leaves = found + len(offsets), leaves + 1
                 else:
                     pending += _children(page, offsets, low, high, is_numbered)
@@ -188,39 +195,13 @@ class TableCheck:
             raise BadPages(f"a table has {found} rows instead of {rows}")
         return None
 
-    def _check_leaf(
-        self,
-        page: bytes,
-        offsets: list[int],
-        low: bytes,
-        high: bytes | None,
-        tables: dict[bytes, bytes] | None,
-        is_numbered: bool,
-    ) -> None:
-        previous = b""
-        header_bytes: int = NODE.size
-        for offset in offsets:
-            node: tuple[int, int, int, int] = NODE.unpack_from(page, offset)
-            size_low, size_high, flags, key_bytes = node
-            value_bytes = size_low | size_high << 16
-            middle = offset + header_bytes + key_bytes
-            key = page[middle - key_bytes : middle]
-            if is_numbered:
-                key = _sortable(key)
-            if key <= previous or key < low or (high is not None and key >= high):
-                raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
-            previous = key
-            if flags == IN_OVERFLOW:
-                pages = -(-(PAGE.size + value_bytes) // self._page_bytes)
-                number: int = _NUMBER.unpack_from(page, middle)[0]
-                _, _, kind, stored_pages = _OVERFLOW_PAGE.unpack_from(self._visit(number, pages))
-                if kind != OVERFLOW or stored_pages < pages:
-                    raise BadPages(f"page {number} is not a part of a value")
-                self._mark(number + pages, stored_pages - pages)  # a value may shrink within a transaction
-            elif middle + value_bytes > len(page) or (flags and (tables is None or flags != _IS_TABLE)):
-                raise BadPages(f"a row of page {_NUMBER.unpack_from(page)[0]} cannot be read")
-            elif flags and tables is not None:
-                tables[key] = page[middle : middle + value_bytes]
+    def _check_value(self, number: int, value_bytes: int) -> None:
+        """Check the pages of a value that is too large for its leaf."""
+        pages = -(-(PAGE.size + value_bytes) // self._page_bytes)
+        _, _, kind, stored_pages = _OVERFLOW_PAGE.unpack_from(self._visit(number, pages))
+        if kind != OVERFLOW or stored_pages < pages:
+            raise BadPages(f"page {number} is not a part of a value")
+        self._mark(number + pages, stored_pages - pages)  # a value may shrink within a transaction
 
     def _visit(self, number: int, count: int) -> bytes:
         """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
@@ -239,6 +220,38 @@ class TableCheck:
                 raise BadPages(f"page {one} is used twice")
             self._is_visited[one] = 1
         self._unreported_pages += count
+
+
+def _check_leaf(
+    page: bytes,
+    offsets: list[int],
+    low: bytes,
+    high: bytes | None,
+    tables: dict[bytes, bytes] | None,
+    is_numbered: bool,
+) -> list[tuple[bytes, int, int]]:
+    """Check a leaf. Return the key, the first page and the size of each value that is on other pages."""
+    large: list[tuple[bytes, int, int]] = []
+    previous = b""
+    header_bytes: int = NODE.size
+    for offset in offsets:
+        node: tuple[int, int, int, int] = NODE.unpack_from(page, offset)
+        size_low, size_high, flags, key_bytes = node
+        value_bytes = size_low | size_high << 16
+        middle = offset + header_bytes + key_bytes
+        key = page[middle - key_bytes : middle]
+        if is_numbered:
+            key = _sortable(key)
+        if key <= previous or key < low or (high is not None and key >= high):
+            raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
+        previous = key
+        if flags == IN_OVERFLOW:
+            large.append((key, _NUMBER.unpack_from(page, middle)[0], value_bytes))
+        elif middle + value_bytes > len(page) or (flags and (tables is None or flags != _IS_TABLE)):
+            raise BadPages(f"a row of page {_NUMBER.unpack_from(page)[0]} cannot be read")
+        elif flags and tables is not None:
+            tables[key] = page[middle : middle + value_bytes]
+    return large
 
 
 def _children(
