@@ -228,8 +228,7 @@ def memory_group(limit_bytes: int) -> Iterator[Path]:
     groups = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
     is_v1 = "memory" in groups
     parent = f"/sys/fs/cgroup/memory{groups['memory']}" if is_v1 else f"/sys/fs/cgroup{groups['']}"
-    group = Path(parent, f"etcdpy-bench-{os.getpid()}")
-    group.mkdir()
+    group = Path(tempfile.mkdtemp(prefix="etcdpy-bench-", dir=parent))
     try:
         limit = group / ("memory.limit_in_bytes" if is_v1 else "memory.max")
         if not limit.exists():
