@@ -18,6 +18,7 @@ import (
 const (
 	referenceNodes = 5000
 	compactions    = 4                // in a run, at equal intervals
+	writesTimeout  = 30 * time.Second // after the end of the schedule
 	eventsTimeout  = 30 * time.Second // after the last write
 )
 
@@ -81,7 +82,7 @@ func replay(s settings) outcome {
 	rand.New(rand.NewSource(1)).Shuffle(len(schedule), func(i, j int) { schedule[i], schedule[j] = schedule[j], schedule[i] })
 	duration := time.Duration(s.seconds * float64(time.Second))
 	s.rate = float64(len(schedule)*s.keys) / referenceNodes
-	s.count, s.seconds = int(s.rate*s.seconds), 0 // an overloaded server still gets every write
+	s.count, s.seconds = int(s.rate*s.seconds), 0 // writes that are late still count
 	return measure(s, func() outcome {
 		var extra replayOutcome
 		errors := make(chan error)
@@ -93,7 +94,11 @@ func replay(s settings) outcome {
 			extra.RelistSeconds = time.Since(began).Seconds()
 			errors <- err
 		}()
+		lastStart := time.Now().Add(duration + writesTimeout)
 		result := drive(s, all[0].clients, func(ctx context.Context, _ *clientv3.Client, n int) error {
+			if time.Now().After(lastStart) {
+				return fmt.Errorf("writes were still waiting %s after the end of the schedule", writesTimeout)
+			}
 			return schedule[n%len(schedule)].update(ctx, s.keys)
 		})
 		for range 2 {
