@@ -188,6 +188,13 @@ def written_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/io").read_text().partition("write_bytes:")[2].split()[0])
 
 
+def device_written_bytes(directory: Path) -> int | None:
+    """Return the bytes that all programs have written to a directory's block device, if it has one."""
+    device = directory.stat().st_dev
+    counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return 512 * int(counters.read_text().split()[6]) if counters.exists() else None
+
+
 def resident_bytes(pid: int) -> int:
     """Return the resident memory of a process."""
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():

@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.cluster import SecureCluster, process_ids
-from benchmarks.tools import cpu_seconds, loadgen_result, memory_bytes, written_bytes
+from benchmarks.tools import cpu_seconds, device_written_bytes, loadgen_result, memory_bytes, written_bytes
 from tests.support.scrape import Scrape
 
 from .kubernetes import ControlPlane
@@ -104,7 +104,10 @@ def _usage(cluster: MixedCluster) -> Iterator[Figures]:
 
     def counters() -> Figures:
         cpu_s, written = sum(map(cpu_seconds, servers)), sum(map(written_bytes, servers))
-        return {"took_s": time.monotonic(), "cpu_s": cpu_s, "written_mib": written / MIB}
+        found = {"took_s": time.monotonic(), "cpu_s": cpu_s, "written_mib": written / MIB}
+        if (on_device := device_written_bytes(cluster.directory)) is not None:
+            found["device_mib"] = on_device / MIB
+        return found
 
     first_term, before = term(), counters()
     yield figures
