@@ -425,10 +425,10 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
 FIRST_SEEDS = {
-    "confirm_reads_by_their_context": 56,
+    "confirm_reads_by_their_context": 87,
     "decode_otherwise": 2,
     "delete_in_one_step": 6,
-    "flush_half_an_entry": 2,
+    "flush_half_an_entry": 6,
     "forget_hard_state": 5,
     "lose_consistent_index": 5,
     "never_sync": 5,
