@@ -66,7 +66,7 @@ class Work:
         size: the number of queued steps.
         backlog: returns the number of waiting items, such as RPCs, entries or watchers.
         busy_s: the total time spent in its steps.
-        yields_to: the maximum number of other kinds that run between two of its slices while it has steps.
+        yields_to: the maximum number of other kinds that run before its next slice.
     """
 
     def __init__(self, name: str, backlog: Callable[[], int] | None = None) -> None:
@@ -190,7 +190,7 @@ class Scheduler:
     def enqueue(self, work: Work, step: Callable[[], None], lane: Lane | None = None) -> None:
         """Queue a step to run in a later iteration, during its kind's time slice."""
         if not work.size and work not in self._turns:
-            self._turns.append(work)
+            self._turns.insert(work.yields_to, work)
         work.add(step, lane)
         self._schedule()
 

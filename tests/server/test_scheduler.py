@@ -64,7 +64,7 @@ def test_an_urgent_job_gets_every_second_slice_and_the_others_share_the_rest():
     for name in "abc":
         loop.scheduler.job(name, loop.step(name, times=2), int).wake()
     loop.scheduler.job("urgent", loop.step("U", times=6), int, is_urgent=True).wake()
-    assert "".join(loop.iterations()) == "abcUaUbUcUUU"
+    assert "".join(loop.iterations()) == "aUbUcUaUbUcU"
 
 
 def test_a_request_of_several_iterations_waits_for_one_slice():
