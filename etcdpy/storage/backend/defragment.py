@@ -156,7 +156,9 @@ class Copy:
         """Close the copy, and remove it if it has not replaced the source. No step may be running."""
         try:
             if not self.is_placed:
-                remove_file(self._path)  # first, so that closing frees the space in pieces
+                remove_file(self._path)
+                if self._copy is not None:
+                    self._copy.retire()
         finally:
             if self._copy is not None:
                 self._copy.close()

@@ -3,6 +3,12 @@
 The kernel frees a deleted file when its last descriptor is closed. That takes seconds for gigabytes, and a
 volume with the mount option `discard` serves little else meanwhile. Between pieces, the syncs of the log and
 the page faults of the event loop get their turn.
+
+Truncating the wrong file would lose the database. So a file is truncated only if all of this holds:
+
+- The caller has deleted it, or has replaced it and synced the directory.
+- Its link count has fallen to zero. Some FUSE file systems always report zero, which proves nothing.
+- No other descriptor or map refers to it, such as that of a program that is copying it.
 """
 
 import fcntl
@@ -30,38 +36,42 @@ def shrink_to_nothing(descriptor: int) -> None:
         os.ftruncate(descriptor, piece * PIECE_BYTES)
 
 
-def close_gradually(descriptor: int) -> None:
-    """Close a file. If that would delete a large file, free it in pieces first."""
+def has_links(descriptor: int) -> bool:
+    return os.fstat(descriptor).st_nlink > 0
+
+
+def close_deleted(descriptor: int) -> None:
+    """Close a file that had links until the caller deleted it. Free a large one in pieces first."""
     with suppress(OSError):  # closing frees the rest
-        if is_large(descriptor) and _is_last_reference(descriptor):
+        if is_large(descriptor) and not has_links(descriptor):
+            _check_sole_user(descriptor)
             shrink_to_nothing(descriptor)
     os.close(descriptor)
 
 
 @contextmanager
 def freed_in_background(path: Path) -> Iterator[None]:
-    """If the block deletes or replaces a large file at `path`, let a thread free its space afterwards."""
-    descriptor = -1
+    """Let a thread free the large file that the block deletes or replaces at `path`."""
+    descriptor, is_deleted = -1, False
     with suppress(OSError):
-        if path.stat().st_size >= LARGE_BYTES:
+        found = path.stat()
+        if found.st_size >= LARGE_BYTES and found.st_nlink:
             descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
         yield
+        is_deleted = True
     finally:
         if descriptor >= 0:
-            Thread(target=close_gradually, args=(descriptor,), name="file-deletion", daemon=True).start()
+            close = close_deleted if is_deleted else os.close
+            Thread(target=close, args=(descriptor,), name="file-deletion", daemon=True).start()
 
 
-def _is_last_reference(descriptor: int) -> bool:
-    """Whether the file has no name, and is not open or mapped elsewhere, for example by a copying program.
-
-    Raises:
-        OSError: it is open elsewhere, or the file system cannot tell.
-    """
-    if sys.platform == "linux" and not os.fstat(descriptor).st_nlink:
+def _check_sole_user(descriptor: int) -> None:
+    """Raise OSError if the file is open or mapped elsewhere, or if the system cannot tell."""
+    if sys.platform == "linux":
         # Only the sole user of a file gets a write lease. The default signal for a conflict would be fatal.
         fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
-        return True
-    return False
+    else:
+        raise OSError("this system has no file leases")

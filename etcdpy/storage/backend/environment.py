@@ -20,7 +20,7 @@ from etcdpy.foundation.fsync import NO_ROOM, sync_path
 from etcdpy.storage.backend.address_space import fit_map
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TABLE_NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of
-from etcdpy.storage.backend.deletion import close_gradually, is_large
+from etcdpy.storage.backend.deletion import close_deleted, has_links, is_large
 from etcdpy.storage.backend.errors import (
     BackendCorrupt,
     BackendError,
@@ -71,6 +71,7 @@ class Database:
         self.on_scan: Callable[[bool], None] | None = None
         self._views = 0
         self._is_retired = False
+        self._had_links = has_links(self.descriptor)
         self._views_lock = Lock()  # views may be closed by the threads that read them
         try:
             check_file(path)
@@ -205,7 +206,7 @@ class Database:
         return 1 + self._views
 
     def retire(self) -> None:
-        """Close this file once its last view is closed. Called after the backend switches files."""
+        """Close and free this file once its last view is closed. It must be deleted, or durably replaced."""
         with self._views_lock:
             self._is_retired = True
             unused = self._views == 0
@@ -220,7 +221,10 @@ class Database:
             if self.before_close is not None:
                 self.before_close()
             self.env.close()
-            close_gradually(self.descriptor)
+            if self._is_retired and self._had_links:
+                close_deleted(self.descriptor)
+            else:
+                os.close(self.descriptor)
 
     def while_open(self, action: Callable[[], None]) -> None:
         """Run `action` if the file is open, and keep other threads from closing it meanwhile."""

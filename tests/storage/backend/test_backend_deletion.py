@@ -1,9 +1,11 @@
 """A large file is freed in pieces and off the event loop, but never while somebody can still read it."""
 
+import errno
 import mmap
 import os
 import sys
 import threading
+from contextlib import suppress
 from itertools import pairwise
 
 import pytest
@@ -81,9 +83,38 @@ def test_an_unfinished_copy_is_freed_in_pieces(backend, tmp_path, truncations):
     assert sorted(path.name for path in tmp_path.iterdir()) == ["db", "db-lock"]
 
 
-def test_closing_a_database_leaves_its_file_whole(backend):
+def report_no_links(monkeypatch):
+    fstat = os.fstat
+    monkeypatch.setattr(os, "fstat", lambda one: os.stat_result((*fstat(one)[:3], 0, *fstat(one)[4:])))
+
+
+def test_closing_a_database_never_truncates_it(backend, monkeypatch):
+    report_no_links(monkeypatch)
     backend.close()
     assert backend.path.stat().st_size == LARGE_BYTES + 1
+
+
+def test_a_link_count_that_is_always_zero_proves_nothing(backend, tmp_path, monkeypatch):
+    backend.close()
+    report_no_links(monkeypatch)
+    (tmp_path / "kept").hardlink_to(backend.path)
+    again = Backend.open(backend.path)
+    defragment(again)
+    again.close()
+    assert (tmp_path / "kept").stat().st_size == LARGE_BYTES + 1
+
+
+def test_the_old_file_stays_whole_if_its_replacement_is_not_durable(backend, truncations, monkeypatch):
+    def fail_after_the_rename(_descriptor):
+        if backend.path.stat().st_size < LARGE_BYTES:
+            raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "fsync", fail_after_the_rename)
+    answers = []
+    backend.defragment(answers.append)
+    assert "cannot replace" in str(answers[0])
+    backend.close()
+    assert not truncations
 
 
 @pytest.mark.parametrize("keeper", ["link", "descriptor", "map"])
@@ -100,16 +131,18 @@ def test_an_old_file_that_somebody_keeps_stays_whole(backend, tmp_path, keeper):
         assert (data.size() if keeper == "map" else len(file.read())) == len(before)
 
 
-@pytest.mark.parametrize("is_deleted", [True, False])
-def test_only_a_deleted_file_is_freed_in_the_background(tmp_path, truncations, is_deleted):
+@pytest.mark.parametrize("outcome", ["deleted", "kept", "failed"])
+def test_only_a_deleted_file_is_freed_in_the_background(tmp_path, truncations, outcome):
     path = tmp_path / "file"
     path.touch()
     os.truncate(path, LARGE_BYTES + 1)
-    with freed_in_background(path):
-        if is_deleted:
+    with suppress(InterruptedError), freed_in_background(path):
+        if outcome != "kept":
             path.unlink()
+        if outcome == "failed":
+            raise InterruptedError
     wait_for_deletions()
-    if is_deleted:
+    if outcome == "deleted":
         assert_freed_in_pieces(truncations)
     else:
-        assert path.stat().st_size == LARGE_BYTES + 1
+        assert not truncations
