@@ -9,7 +9,7 @@ The second pass reads the records, and compares each with its checksum before it
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from etcdpy.server.damage_guard import Guard
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend.long_keys import Row
+    from etcdpy.storage.backend.outlines import Outline
+
+T = TypeVar("T")
 
 # Approximate bytes of values read per step. Each reader buffers this much until the receiver consumes it.
 STEP_BYTES = 256 * 1024
@@ -139,10 +142,10 @@ class OpenSnapshot:
         self._keep(self._builder.add(meta_rows(described, self.head.conf_state, self.version)))
         self._keep(self._builder.end_bucket(NAMES[Bucket.META]))
         builder = self._builder.fork(encode=False)
-        for rows in _row_lists(self._read_outlines):
-            builder.add(rows)
-            self._records += len(rows)
-            yield len(rows)
+        for outlines in _row_lists(self._read_outlines):
+            builder.add_outlines(outlines)
+            self._records += len(outlines)
+            yield len(outlines)
         builder.end_bucket(NAMES[Bucket.KEY])
         builder.finish()
         self.layout = builder.layout
@@ -151,7 +154,7 @@ class OpenSnapshot:
         self._copied.append(pages)
         self.copied_bytes += len(pages)
 
-    def _read_outlines(self, last: bytes) -> list[Row]:
+    def _read_outlines(self, last: bytes) -> list[Outline]:
         return read_outlines(self._store.backend.database, last, self._end, self._store.rows_max)
 
     def _read_records(self, last: bytes) -> list[Row]:
@@ -190,7 +193,7 @@ class OpenSnapshot:
             raise SnapshotAborted(str(self._store.backend.failure))
 
 
-def _row_lists(read: Callable[[bytes], list[Row]]) -> Iterator[list[Row]]:
+def _row_lists(read: Callable[[bytes], list[tuple[bytes, T]]]) -> Iterator[list[tuple[bytes, T]]]:
     """Yield all rows in batches. No view stays open between batches, so defragmentation can run."""
     last = b""
     while rows := read(last):

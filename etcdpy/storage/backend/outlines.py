@@ -12,31 +12,35 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from mypy_extensions import i64
+
 from etcdpy.storage.backend.buckets import NAMES, Bucket
 from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.errors import DamagedRecord, damaged
 from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
-from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.structure import TABLE
+
+# A record's key and the size of its value.
+Outline = tuple[bytes, int]
 
 # A step ends after the leaf with which it reaches one of these limits.
 LEAVES_MAX: Final = 64
 VALUE_BYTES_MAX: Final = 8 << 20
 # LMDB's own limit.
 _DEPTH_MAX: Final = 32
-_PAGE_HEADER_BYTES: Final[int] = PAGE.size
-_NODE_HEADER_BYTES: Final[int] = NODE.size
+# The sizes of `PAGE` and `NODE`, as literals, which the compiler inlines.
+_PAGE_HEADER_BYTES: Final = 16
+_NODE_HEADER_BYTES: Final = 8
 
 
-def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) -> list[Row]:
-    """Return the next flushed records before `end`, with zeros for values. Raises BackendCorrupt.
+def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) -> list[Outline]:
+    """Return the outlines of the next flushed records before `end`. Raises BackendCorrupt.
 
     Args:
         last: the last record that was read, or b"". It must still exist: a search that misses it was misled
             by a damaged branch, and would skip records.
     """
-    rows: list[Row] = []
-    zeros: dict[int, bytes] = {}
+    rows: list[Outline] = []
     previous, total_bytes, has_resumed = b"", 0, not last
     try:
         with database.view() as view:
@@ -44,8 +48,9 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
             root: int = TABLE.unpack(view.read(NAMES[Bucket.KEY], b""))[7]
             for leaves, page in enumerate(() if root == NO_PAGE else _leaves(database, root, last, 1), 1):
                 for place in range(_node_count(page)):
-                    key, node = _key_at(page, place), _node_at(page, place)
-                    size = _read_u16(page, node) | _read_u16(page, node + 2) << 16
+                    node = _node_at(page, place)
+                    key = _key_of(page, node)
+                    size: int = _read_u16(page, node) | _read_u16(page, node + 2) << 16
                     if key <= previous or size > file_bytes:
                         raise DamagedRecord(key)
                     previous = key
@@ -54,10 +59,7 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
                     elif key >= end or len(rows) == rows_max:
                         return rows
                     else:
-                        value = zeros.get(size)
-                        if value is None:
-                            value = zeros[size] = bytes(size)
-                        rows.append((key, value))
+                        rows.append((key, size))
                         total_bytes += size
                 if not has_resumed:
                     raise BadPages("a branch leads to the wrong leaf")
@@ -92,14 +94,19 @@ def _node_count(page: bytes) -> int:
     return (_read_u16(page, _PAGE_HEADER_BYTES - 4) - _PAGE_HEADER_BYTES) // 2
 
 
-def _node_at(page: bytes, place: int) -> int:
+def _node_at(page: bytes, place: i64) -> i64:
     return _read_u16(page, _PAGE_HEADER_BYTES + 2 * place)
 
 
 def _key_at(page: bytes, place: int) -> bytes:
-    start = _node_at(page, place) + _NODE_HEADER_BYTES
+    return _key_of(page, _node_at(page, place))
+
+
+def _key_of(page: bytes, node: i64) -> bytes:
+    start = node + _NODE_HEADER_BYTES
     return page[start : start + _read_u16(page, start - 2)]
 
 
-def _read_u16(page: bytes, at: int) -> int:
-    return page[at] | page[at + 1] << 8
+def _read_u16(page: bytes, at: i64) -> i64:
+    high: i64 = page[at + 1]
+    return high << 8 | page[at]

@@ -1,7 +1,7 @@
 """Write bbolt files that etcd can open, as one stream of pages.
 
 The records are sorted, so each tree is built bottom-up. Records arrive in lists, and the full pages of a list
-are encoded together. Only the first key and the id of each page are kept, for the parent branch. Memory use
+are returned together. Only the first key and the id of each page are kept, for the parent branch. Memory use
 is therefore one list plus one unfinished page per tree level, regardless of the size of the data.
 
 The meta pages are at the start of the file, but their content is known only at the end. `write_file` seeks
@@ -15,7 +15,6 @@ in etcd's own files, no freelist is stored; bbolt scans for free pages when it o
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from struct import pack
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -153,6 +152,13 @@ class DatabaseBuilder:
         self._tree.add(rows)
         return self._pages.take()
 
+    def add_outlines(self, outlines: list[tuple[bytes, int]]) -> None:
+        """Like `add`, but take the size of each value instead of the value. Requires `encode=False`."""
+        assert not self._pages.encode, "pages cannot be encoded without the values"
+        tree = self._tree
+        for key, value_bytes in outlines:
+            tree.reserve(key, value_bytes)
+
     def end_bucket(self, name: bytes) -> bytes:
         """Finish the current bucket under the given name, and start the next one."""
         self._buckets.append((name, self._tree.finish_bucket()))
@@ -182,6 +188,7 @@ class _Pages:
         self.encode = encode
         self.next_id = META_PAGES
         self._parts: list[bytes] = []
+        self._zeros = bytes(page_bytes)
 
     def take(self) -> bytes:
         parts, self._parts = self._parts, []
@@ -190,13 +197,14 @@ class _Pages:
     def write(self, flags: int, count: int, content_bytes: int, content: list[bytes]) -> int:
         """Add a page with `count` elements and the overflow pages that it needs. Return its id."""
         page_id = self.next_id
-        overflow, last = divmod(HEADER_BYTES + content_bytes - 1, self.page_bytes)
+        used_bytes = HEADER_BYTES + content_bytes
+        overflow = (used_bytes - 1) // self.page_bytes
         self.next_id = page_id + overflow + 1
         if self.encode:
             parts = self._parts
             parts.append(HEADER.pack(page_id, flags, count, overflow))
-            parts += content
-            parts.append(bytes(self.page_bytes - 1 - last))
+            parts.extend(content)
+            parts.append(self._zeros[: -used_bytes % self.page_bytes])
         return page_id
 
 
@@ -207,56 +215,75 @@ class _Tree:
         self._pages = pages
         self._flags = flags
         self._fill_bytes = pages.page_bytes * 9 // 10 - HEADER_BYTES
-        self._leaf: list[Row] = []
-        self._last_key = b""  # of the encoded leaves
         self._levels: list[_Branch] = []
+        self._last_key = b""  # of the encoded leaves
+        # The unfinished leaf. Its keys and values alternate in `_content`, if pages are encoded.
+        self._first_key = b""
+        self._count = 0
+        self._content_bytes = 0
+        self._content: list[bytes] = []
 
     def add(self, rows: list[Row]) -> None:
         """Add records, and write every leaf except the last, which may still grow."""
-        rows = self._leaf + rows
-        offsets = _offsets(rows)
-        cuts = [0]
-        while True:
-            start = cuts[-1]
-            end = bisect_right(offsets, offsets[start] + self._fill_bytes, start) - 1
-            if end < start + _LEAF_ROWS_MIN:
-                end = start + _LEAF_ROWS_MIN
-            if end >= len(rows):
-                break
-            cuts.append(end)
-        self._leaf = rows[start:]
-        if start:
-            self._write_leaves(rows, offsets, cuts)
+        for key, value in rows:
+            self.reserve(key, len(value))
+            if self._pages.encode:
+                self._content.append(key)
+                self._content.append(value)
+
+    def reserve(self, key: bytes, value_bytes: int) -> None:
+        """Count a record in the unfinished leaf. If that leaf is full, write it first."""
+        needed = ELEMENT_BYTES + len(key) + value_bytes
+        if self._content_bytes + needed > self._fill_bytes and self._count >= _LEAF_ROWS_MIN:
+            self._finish_leaf()
+        if not self._count:
+            self._first_key = key
+        self._count += 1
+        self._content_bytes += needed
 
     def finish_bucket(self) -> bytes:
         """Finish the tree. Return the value to store in the root bucket: a page id or an inline bucket."""
-        rows, offsets = self._leaf, _offsets(self._leaf)
-        if self._levels or HEADER_BYTES + offsets[-1] > self._pages.page_bytes // 4:
+        if self._levels or HEADER_BYTES + self._content_bytes > self._pages.page_bytes // 4:
             return BUCKET_HEADER.pack(self.finish(), 0)
-        parts = _encode_leaf(self._flags, rows, b"")
-        return b"".join([BUCKET_HEADER.pack(INLINE_ROOT, 0), HEADER.pack(0, LEAF, len(rows), 0), *parts])
+        content = self._encode_leaf() if self._pages.encode else [bytes(self._content_bytes)]
+        return b"".join([BUCKET_HEADER.pack(INLINE_ROOT, 0), HEADER.pack(0, LEAF, self._count, 0), *content])
 
     def finish(self) -> int:
         """Write the unfinished pages and return the page id of the root."""
-        self._write_leaves(self._leaf, _offsets(self._leaf), [0, len(self._leaf)])
+        self._finish_leaf()
         height = 0
         while height < len(self._levels) - 1 or len(self._levels[height].children) > 1:
             self._finish_branch(height)
             height += 1
         return self._levels[height].children[0][1]
 
-    def _write_leaves(self, rows: list[Row], offsets: list[int], cuts: list[int]) -> None:
-        """Write one leaf for the rows between each pair of consecutive `cuts`."""
-        pages = self._pages
-        start = 0
-        for end in cuts[1:]:
-            content: list[bytes] = []
-            if pages.encode and rows:
-                content = _encode_leaf(self._flags, rows[start:end], self._last_key)
-                self._last_key = rows[end - 1][0]
-            page_id = pages.write(LEAF, end - start, offsets[end] - offsets[start], content)
-            self._add_child(0, rows[start][0] if rows else b"", page_id)
-            start = end
+    def _finish_leaf(self) -> None:
+        content = self._encode_leaf() if self._pages.encode else []
+        page_id = self._pages.write(LEAF, self._count, self._content_bytes, content)
+        self._add_child(0, self._first_key, page_id)
+        self._count = self._content_bytes = 0
+
+    def _encode_leaf(self) -> list[bytes]:
+        """Return the unfinished leaf's element table, followed by its keys and values."""
+        assert self._content_bytes <= VALUE_BYTES_MAX, f"{self._content_bytes} bytes in one leaf"
+        content, self._content = self._content, []
+        table = [self._flags] * (4 * self._count)
+        distance = self._count * ELEMENT_BYTES  # from an element to its key
+        for place in range(self._count):
+            key, value = content[2 * place], content[2 * place + 1]
+            assert key > self._last_key, f"the key after {self._last_key!r} is empty or out of order"
+            if len(key) > KEY_BYTES_MAX:
+                raise KeyTooLong(
+                    f"the name {key[:20].decode(errors='replace')!r}... has {len(key)} bytes, and etcd's "
+                    f"format allows {KEY_BYTES_MAX}: delete the user or role with that name"
+                )
+            self._last_key = key
+            table[4 * place + 1] = distance
+            table[4 * place + 2] = len(key)
+            table[4 * place + 3] = len(value)
+            distance += len(key) + len(value) - ELEMENT_BYTES
+        content.insert(0, pack(f"<{len(table)}I", *table))
+        return content
 
     def _add_child(self, height: int, key: bytes, page_id: int) -> None:
         if height == len(self._levels):
@@ -297,40 +324,6 @@ class _Branch:
     def clear(self) -> None:
         self.children = []
         self.content_bytes = 0
-
-
-def _offsets(rows: list[Row]) -> list[int]:
-    """Return the cumulative leaf size in bytes of the first 0, 1, 2, ... rows."""
-    offsets, size = [0], 0
-    for key, value in rows:
-        size += ELEMENT_BYTES + len(key) + len(value)
-        offsets.append(size)
-    return offsets
-
-
-def _encode_leaf(flags: int, rows: list[Row], previous: bytes) -> list[bytes]:
-    """Return a leaf's element table, followed by its keys and values. All keys must be after `previous`."""
-    parts = [b""]
-    table: list[int] = []
-    distance = len(rows) * ELEMENT_BYTES  # from an element to its key
-    for key, value in rows:
-        assert key > previous, f"the key after {previous!r} is empty or out of order"
-        if len(key) > KEY_BYTES_MAX:
-            raise KeyTooLong(
-                f"the name {key[:20].decode(errors='replace')!r}... has {len(key)} bytes, and etcd's format "
-                f"allows {KEY_BYTES_MAX}: delete the user or role with that name"
-            )
-        previous = key
-        table.append(flags)
-        table.append(distance)
-        table.append(len(key))
-        table.append(len(value))
-        parts.append(key)
-        parts.append(value)
-        distance += len(key) + len(value) - ELEMENT_BYTES
-    assert distance <= VALUE_BYTES_MAX, f"{distance} bytes in one leaf"
-    parts[0] = pack(f"<{len(table)}I", *table)
-    return parts
 
 
 def _encode_branch(children: list[tuple[bytes, int]]) -> list[bytes]:

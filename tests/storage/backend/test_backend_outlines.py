@@ -22,7 +22,7 @@ def outlines(backend, last=b"", end=b"\xff", rows_max=1000):
     found = []
     while rows := read_outlines(backend.database, last, end, rows_max):
         assert len(rows) <= rows_max
-        found += [(key, len(value)) for key, value in rows]
+        found += rows
         last = rows[-1][0]
     return found
 

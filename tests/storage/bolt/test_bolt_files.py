@@ -142,6 +142,22 @@ def test_pages_do_not_depend_on_the_lists_in_which_records_arrive(sizes: list[in
     assert builder.layout.encode() + b"".join(pages) == expected
 
 
+@property_settings
+@given(st.lists(st.integers(0, 1500), max_size=60), st.integers(0, 200))
+def test_outlines_give_the_layout_of_their_records(sizes: list[int], inline_bytes: int) -> None:
+    """The inline buckets nearly fill the root's leaf, so the size of one more can change the layout."""
+    counting, encoding = DatabaseBuilder(1024, encode=False), DatabaseBuilder(1024)
+    for name, bucket_sizes in {b"a": [200], b"b": [200], b"c": [inline_bytes], b"key": sizes}.items():
+        outlines = [(b"%03d" % number, size) for number, size in enumerate(bucket_sizes)]
+        counting.add_outlines(outlines)
+        encoding.add([(key, bytes(size)) for key, size in outlines])
+        counting.end_bucket(name)
+        encoding.end_bucket(name)
+    counting.finish()
+    encoding.finish()
+    assert counting.layout == encoding.layout
+
+
 def test_two_large_values_share_a_leaf_as_in_bbolt() -> None:
     assert len(database_with({b"key": make_records(100, 4100)})) == (2 + 150 + 2) * 4096
 
