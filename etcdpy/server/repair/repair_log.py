@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.durations import NANOSECONDS
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
@@ -14,7 +15,6 @@ if TYPE_CHECKING:
 REPAIRS_NAME = "repairs"
 REPAIRS_MAX = 3
 PERIOD_S = 24 * 3600
-NS_PER_S = 1_000_000_000
 
 
 class RepairLog:
@@ -31,10 +31,10 @@ class RepairLog:
             words = self._files.read(self.path).split()
         except OSError:
             return []
-        now = self._unix_ns() // NS_PER_S
+        now = self._unix_ns() // NANOSECONDS
         return [int(word) for word in words if word.isdigit() and abs(now - int(word)) < PERIOD_S]
 
     def add(self) -> None:
         """Record a repair. Raises OSError."""
-        times = [*self.recent(), self._unix_ns() // NS_PER_S]
+        times = [*self.recent(), self._unix_ns() // NANOSECONDS]
         wal.replace_file(self._files, self.path, "".join(f"{time}\n" for time in times).encode())
