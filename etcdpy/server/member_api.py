@@ -332,6 +332,7 @@ class MemberApi:
     def defragment(self, done: Done) -> None:
         member = self._member
         response = pb.DefragmentResponse()
+        self._space.volumes.measure()  # the alarm may have come since the last tick
         defragment(
             member.state.backend, member.log, member.clock, lambda error: done(Result(response, error))
         )

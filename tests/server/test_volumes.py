@@ -114,6 +114,31 @@ def test_the_alarm_for_a_volume_ends_when_there_is_room_with_a_margin() -> None:
     cluster.propose(leader, "put", PUT)
 
 
+def test_no_write_enters_the_log_during_the_alarm_of_a_short_volume() -> None:
+    """The defragmentation that ends the alarm may leave no room for another segment."""
+    cluster, leader = needed_leader()
+    set_free(leader, 10 * MB)
+    cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
+    set_free(leader, 200 * MB)
+    cluster.run_for(3)
+    alarmed = [one for one in cluster.processes if one.member.state.alarms.active]
+    assert [is_admitted(one, PUT) for one in alarmed] == [False, False]
+
+
+def test_a_defragmentation_right_after_the_alarm_may_use_the_reserve(monkeypatch) -> None:
+    cluster, leader = needed_leader()
+    set_free(leader, 30 * MB)
+    cluster.run_for(3)
+    kept = []
+    monkeypatch.setattr(leader.member.state.backend, "keep_free", kept.append)
+    while is_admitted(leader, pb.PutRequest(key=b"key", value=bytes(MB))):
+        pass
+    cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
+    assert kept[-1] > 20 * MB
+    leader.api.defragment(lambda _: None)
+    assert kept[-1] == 0
+
+
 def fill_all(cluster: SpaceCluster) -> None:
     for process in cluster.processes:
         set_free(process, 0)

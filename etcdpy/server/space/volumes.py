@@ -119,11 +119,10 @@ class VolumeMonitor:
         self._peers_due_at: float | None = 0.0  # None while peer reports are being fetched
         # For each peer, the size that this member's database file will have when that peer runs out of space.
         self._peer_limits: dict[int, int] = {}
-        self._full_peers: list[int] = []
 
     def tick(self, now: float) -> None:
         member = self._member
-        writable = self._measure()
+        writable = self.measure()
         self._warn(now)
         if len(self.by_name) == len(self._directories):
             self._check_sizes(self.by_name[DATA], self.by_name[WAL])
@@ -150,7 +149,7 @@ class VolumeMonitor:
         self._waiting_flush.tick(
             member.state.backend, now, available, is_needed=self._needed_since is not None
         )
-        member.is_short_of_disk = self._is_needed or self._is_peer_full()
+        member.is_short_of_disk = self._is_needed or self._is_short_member_alarmed()
         if self._is_needed and writable is not None and writable < 0 and not self._copy_gives_way:
             self._raise_alarm()
 
@@ -172,12 +171,12 @@ class VolumeMonitor:
         size, writable = estimate_size(request), self.writable_bytes
         if not size:
             return True
-        if self._is_peer_full():
+        if self._is_short_member_alarmed():
             return False
         if not self._is_needed:
             return True
         if writable is not None and writable < size:
-            writable = self._measure()  # earlier requests may have used less than estimated
+            writable = self.measure()  # earlier requests may have used less than estimated
         if writable is None:
             return True
         if writable < size and not self._copy_gives_way:
@@ -196,7 +195,7 @@ class VolumeMonitor:
         keys, key_bytes = estimate_delete(state, request)
         if keys <= DELETE_KEYS_MIN:
             return
-        self._measure()  # a flush may have ended since the last tick
+        self.measure()  # a flush may have ended since the last tick
         keys_max = int(DELETE_SHARE * self._room_for_changes()) // key_bytes
         if keys > keys_max and self._is_needed_for_quorum(keys * key_bytes):
             # Suggest batches of half the limit: each batch uses up free space, which lowers the limit.
@@ -212,7 +211,7 @@ class VolumeMonitor:
             return 0
         return data.available_bytes + backend.size_bytes - backend.size_in_use_bytes - backend.growth_bytes
 
-    def _measure(self) -> int | None:
+    def measure(self) -> int | None:
         """Measure the volumes, then set and return `writable_bytes` (negative if the reserve is in use).
 
         Also set how much space a defragmentation must leave free.
@@ -249,8 +248,8 @@ class VolumeMonitor:
             log_room += wal.available_bytes // segment * segment
             writable = min(room // FILE_FACTOR, log_room)
         writable = min(writable, (history_room - unwritten) // FILE_FACTOR)
-        if self._alarm.cause is Cause.VOLUME:  # a defragmentation may use the reserve now
-            backend.keep_free(unwritten)
+        if self._alarm.cause is Cause.VOLUME:  # a defragmentation flushes first, and may use the reserve
+            backend.keep_free(0)
             self._copy_gives_way = False
         else:
             is_segment_due = is_shared and left < NEXT_SEGMENT_SHARE * segment
@@ -313,12 +312,16 @@ class VolumeMonitor:
             for member_id, report in reports.items()
             if report is not None and report.writable_bytes is not None
         }
-        self._full_peers = [member_id for member_id, limit in self._peer_limits.items() if limit < size]
 
-    def _is_peer_full(self) -> bool:
-        """Return whether a peer has raised the alarm and is too full to log even rejected entries."""
-        active = self._member.state.alarms.active
-        return bool(active) and any((NOSPACE, member_id) in active for member_id in self._full_peers)
+    def _is_short_member_alarmed(self) -> bool:
+        """Return whether a member without ample space has raised the alarm.
+
+        Its log must not grow by rejected entries: its defragmentation may take the room of the next segment.
+        """
+        member, active = self._member, self._member.state.alarms.active
+        if self.writable_bytes is not None and (NOSPACE, member.member_id) in active:
+            return True
+        return bool(active) and any((NOSPACE, member_id) in active for member_id in self._peer_limits)
 
     def _is_needed_for_quorum(self, growth_bytes: int = 0) -> bool:
         """Return whether the other connected voters with free space cannot form a quorum on their own.
