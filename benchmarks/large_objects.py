@@ -5,8 +5,8 @@
 After the step `limit_memory`, the member has memory for only a share of its file. Steps may be repeated.
 The default steps need little more disk than the store. `defragment`, `save`, `join` and `backup` each need
 room for up to two more copies. During each step, other clients renew a lease, read a key and call `/livez`.
-Meanwhile the benchmark writes and syncs one page at a time: `disk_sync_ms`, its longest wait, shows what
-the disk has caused. The exit code is 1 if a figure exceeds its limit.
+Meanwhile the benchmark syncs and reads single pages: `disk_sync_ms` and `disk_read_ms`, its longest waits,
+show what the disk has caused. The exit code is 1 if a figure exceeds its limit.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import mmap
 import os
 import shutil
 import sys
@@ -105,7 +106,10 @@ class Store:
             compaction = pool.submit(self._compact)
             figures |= self._update()
             figures["compaction_s"] = compaction.result()
-        return figures | {"lost_share": 1 - 2 * figures["rate"] / (before + self._update()["rate"])}
+        self._update()  # the first run after a pause finds no writes queued for the disk
+        after = self._update()["rate"]
+        lost_share = 1 - 2 * figures["rate"] / (before + after)
+        return figures | {"rate_before": before, "rate_after": after, "lost_share": lost_share}
 
     def kill(self) -> Figures:
         """Kill the member right after updates."""
@@ -208,14 +212,18 @@ class Store:
         figures |= peaks.result() | {"file_mib": self._file.stat().st_size / MIB}
 
     def _watch_peaks(self, ended: threading.Event) -> Figures:
-        own_mib, sync_s = self._own_mib(), 0.0
-        with (self._scene.directory / "probe").open("wb") as file:
+        own_mib, sync_s, read_s, page = self._own_mib(), 0.0, 0.0, mmap.mmap(-1, 4096)
+        probe = os.open(self._scene.directory / "probe", os.O_RDWR | os.O_CREAT | os.O_DIRECT)
+        with open(probe, "r+b", buffering=0):
             while not ended.wait(0.1):
                 began = time.monotonic()
-                os.pwrite(file.fileno(), bytes(4096), 0)
-                os.fdatasync(file.fileno())
-                sync_s, own_mib = max(sync_s, time.monotonic() - began), max(own_mib, self._own_mib())
-        return {"own_mib": own_mib, "disk_sync_ms": 1000 * sync_s}
+                os.pwrite(probe, page, 0)
+                os.fdatasync(probe)
+                synced = time.monotonic()
+                os.preadv(probe, [page], 0)
+                sync_s, read_s = max(sync_s, synced - began), max(read_s, time.monotonic() - synced)
+                own_mib = max(own_mib, self._own_mib())
+        return {"own_mib": own_mib, "disk_sync_ms": 1000 * sync_s, "disk_read_ms": 1000 * read_s}
 
 
 STEPS = ("restart", "update", "list", "compact", "kill")
