@@ -204,8 +204,10 @@ class Copy:
                 return view.sized_page(Bucket.KEY, start, b"\xff" * (CHUNK + 1), STEP_ROWS, STEP_BYTES)
         with self._source.env.begin() as txn:
             self._source.set_scanning(True)
-            rows = _rows_after(txn, self._source.tables[self._table], self._last)
-            self._source.set_scanning(False)
+            try:
+                rows = _rows_after(txn, self._source.tables[self._table], self._last)
+            finally:
+                self._source.set_scanning(False)
         if rows and rows[-1][0] <= self._last:
             raise lmdb.CorruptedError("the keys of a table are out of order")
         return rows

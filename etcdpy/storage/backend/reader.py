@@ -276,13 +276,15 @@ class Reader:
         taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
         found: Iterator[Any] = islice(rows, rows_max)
         self._set_scanning(True)
-        for row in found:
-            taken.append(row)
-            whole: Row = row
-            bytes_max -= len(whole[1])
-            if bytes_max <= 0 or (wait is not None and wait.is_long()):
-                break
-        self._set_scanning(False)
+        try:
+            for row in found:
+                taken.append(row)
+                whole: Row = row
+                bytes_max -= len(whole[1])
+                if bytes_max <= 0 or (wait is not None and wait.is_long()):
+                    break
+        finally:
+            self._set_scanning(False)
         return taken
 
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:

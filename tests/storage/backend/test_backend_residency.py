@@ -89,6 +89,9 @@ def test_read_ahead_is_on_only_in_scans_of_a_file_that_has_outgrown_the_cache(tm
     grow(backend, 400)
     eventually(scan_reads_ahead)
     assert flagged_bytes(path, "rr")
+    with backend.view() as view, pytest.raises(ValueError, match="damaged"):
+        view._scan(map(int, ["damaged"]), 10, 1000, None)
+    assert flagged_bytes(path, "rr")
     backend.close()
 
 
