@@ -28,14 +28,16 @@ def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatc
         now[0] += step_s
         return True
 
-    def factor_after(writes):
-        now[0] += 0.01
+    def factor_after(writes, pause_s=0.1):
+        now[0] += pause_s
         member.applied_index += writes
         compactions._step()
         return round(pauses[-1] / step_s)
 
     compactions._compact, step_s = compact, 0.004
-    assert [factor_after(writes) for writes in (0, 5, 30, 5)] == [1, 1, BUSY_PAUSE_FACTOR, 1]
+    assert [factor_after(writes) for writes in (0, 50, 300, 50)] == [1, 1, BUSY_PAUSE_FACTOR, 1]
+    assert factor_after(30, 0.01) == 1, "one batch is no flood"
+    assert factor_after(300) == factor_after(0, 0.01) == BUSY_PAUSE_FACTOR, "a flood has gaps"
     for owner, name, value in [
         (compactor, "revision", 2),
         (compactions, "_callbacks", [list]),
@@ -44,7 +46,10 @@ def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatc
     ]:
         with monkeypatch.context() as patch:
             patch.setattr(owner, name, value)
-            assert factor_after(30) == 1
-        assert factor_after(30) == BUSY_PAUSE_FACTOR
+            assert factor_after(300) == 1
+        assert factor_after(300) == BUSY_PAUSE_FACTOR
+    with monkeypatch.context() as patch:
+        patch.setattr(compactor, "fetch", lambda done: compact(0) and done())
+        assert factor_after(300) == 2 * BUSY_PAUSE_FACTOR, "the wait for the disk counts"
     step_s = 2.0
-    assert factor_after(30) == 1
+    assert factor_after(3000) == 1

@@ -25,12 +25,14 @@ COMPACTION_HOLD_S_MAX = 60.0
 # priority.
 COMPACTION_HOLD_QUOTA_SHARE = 0.8
 # The pause after a step is as long as the step. Above this rate of writes it is longer by the factor, so that
-# they lose less than a tenth of the event loop, unless the data fills this fraction of the quota.
+# they lose less than a tenth of their rate, unless the data fills this fraction of the quota.
 BUSY_WRITES_PER_S = 1000
 BUSY_PAUSE_FACTOR = 15
 BUSY_QUOTA_SHARE_MAX = 0.6
 # Nothing ends a pause early, so one slow step must not cause a long one.
-BUSY_PAUSE_S_MAX = 0.25
+BUSY_PAUSE_S_MAX = 1.0
+# Writes are applied in batches, so their rate is measured over at least this time.
+RATE_S_MIN = 0.1
 
 
 class Compactions:
@@ -52,7 +54,7 @@ class Compactions:
         self._automatic = AutoCompactor(config.auto_compaction_mode, config.compaction_retention, member.log)
         self._started_at: float | None = None
         self._started_revision = 0  # of the compaction at `_started_at`
-        self._paused_at, self._paused_index = 0.0, 0
+        self._measured_at, self._measured_index, self._writes_per_s = 0.0, 0, 0.0
         self._held_since: float | None = None
         self._is_sleeping = False
         self._callbacks: list[Callable[[], None]] = []
@@ -94,7 +96,7 @@ class Compactions:
         config, state, began = member.config, member.state, member.clock()
         if self._started_at is None:
             self._started_at, self._started_revision = began, state.store.compactor.revision
-            self._paused_at, self._paused_index = began, member.applied_index
+            self._measured_at, self._measured_index, self._writes_per_s = began, member.applied_index, 0.0
         if state.store.compactor.pauses or state.damage.is_halted:
             return False  # the next tick retries
         if state.applier.is_busy or self._waits_for_reads(began):
@@ -105,21 +107,28 @@ class Compactions:
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
         if has_more:
             self._is_sleeping = True
-            busy_s = min(BUSY_PAUSE_FACTOR * took_s, BUSY_PAUSE_S_MAX) if self._gives_way(began) else 0
-            self._paused_at, self._paused_index = began + took_s, member.applied_index
-            self._timer.call_later(config.compaction_sleep_interval_s or max(took_s, busy_s), self._end_sleep)
+            state.store.compactor.fetch(lambda: self._sleep(began, took_s))
         else:
             self._finish(self._started_at)
         return False
 
+    def _sleep(self, began: float, took_s: float) -> None:
+        """Pause after a step. Busy writers compete for the disk, so the fetch counts as work too."""
+        now, interval_s = self._member.clock(), self._member.config.compaction_sleep_interval_s
+        busy_s = min(BUSY_PAUSE_FACTOR * (now - began), BUSY_PAUSE_S_MAX) if self._gives_way(now) else 0
+        self._timer.call_later(interval_s or max(took_s, busy_s), self._end_sleep)
+
     def _gives_way(self, now: float) -> bool:
-        """Return whether many writes came during the last pause, and the compaction can afford to be slow."""
+        """Return whether many writes are coming in, and the compaction can afford to be slow."""
         member, state = self._member, self._member.state
+        if now - self._measured_at >= RATE_S_MIN:
+            self._writes_per_s = (member.applied_index - self._measured_index) / (now - self._measured_at)
+            self._measured_at, self._measured_index = now, member.applied_index
         is_behind = state.store.compactor.revision > self._started_revision
         is_filling = 0 < BUSY_QUOTA_SHARE_MAX * state.quota.limit_bytes <= state.backend.live_bytes
         if is_behind or is_filling or self._callbacks or self._volumes.writable_bytes is not None:
             return False
-        return member.applied_index - self._paused_index > BUSY_WRITES_PER_S * (now - self._paused_at)
+        return self._writes_per_s > BUSY_WRITES_PER_S
 
     def _compact(self, rows_max: int) -> bool:
         """Run one step, and report the damage that it meets. Return whether work remains."""

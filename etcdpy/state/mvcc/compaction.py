@@ -23,7 +23,7 @@ is removed like any other, which is how a single member gets rid of it. Damage i
 then has no hash.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from heapq import merge
 from typing import Final
 
@@ -70,6 +70,9 @@ NOTHING_COMPACTED: Final = -1
 TAIL_ROWS_PER_LINK: Final = 8
 # Maximum pages of links that are sorted together as one window. At 1,000 links per page, that is 18 MB.
 WINDOW_RUNS_MAX: Final = 1024
+# On a cold backend, the records of this many links are fetched together, up to this size.
+FETCHED_LINKS: Final = 64
+FETCHED_BYTES_MAX: Final = 32 << 20
 
 
 class Compaction:
@@ -80,6 +83,9 @@ class Compaction:
         is_resumed: whether it was scheduled before the store was opened. This member, or the member that sent
             the snapshot, may already have removed some records, so a resumed compaction has no hash.
         findings: receives the damage that the compaction meets.
+
+    Attributes:
+        unfetched: records that the next step will probably read from the disk.
     """
 
     def __init__(
@@ -94,6 +100,7 @@ class Compaction:
         is_resumed: bool,
     ) -> None:
         self.revision = revision
+        self.unfetched: list[bytes] = []
         self._backend = backend
         self._previous = previous
         self._metrics = metrics
@@ -114,6 +121,7 @@ class Compaction:
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
         self._rows_max, self._read_bytes, self._wait = limit, 0, DiskWait()
+        self.unfetched = []
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
         self._digests = []
@@ -170,8 +178,10 @@ class Compaction:
         while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
             links, self._position = self._backend.page(_LINKS, self._position, self._end, self._rows_max)
             replaced: list[bytes] = []
-            for revision, link in links:
-                if self._is_step_over():
+            for place, (revision, link) in enumerate(links):
+                if not place % FETCHED_LINKS and self._backend.is_cold:
+                    self.unfetched = _records_of(links[place : place + FETCHED_LINKS])
+                if self.unfetched or self._is_step_over():
                     yield True
                 entry = split_link(link)[0]
                 if self._is_replaced(entry, revision):
@@ -421,6 +431,13 @@ class Compactor:
             self.is_pending = bool(self._waiting)
         return self.is_pending
 
+    def fetch(self, done: Callable[[], None]) -> None:
+        """Call `done` when the records of the next step are in memory, which is usually at once."""
+        if self._waiting and self._waiting[0].unfetched:
+            self._backend.fetch(self._waiting[0].unfetched, FETCHED_BYTES_MAX, done)
+        else:
+            done()
+
     def hash_job(self, revision: int, rows_max: int) -> CompactionHashJob | None:
         """Return a job that computes the hash of the compaction at this revision, or None if unavailable."""
         wanted = self.hashes.find(revision)
@@ -453,6 +470,11 @@ class Compactor:
 def compacted_revision(backend: Layers) -> int:
     """Return the revision of the latest compaction, finished or not, or -1 if there was none."""
     return max(_stored_revision(backend, SCHEDULED), _stored_revision(backend, FINISHED))
+
+
+def _records_of(links: list[tuple[bytes, bytes]]) -> list[bytes]:
+    """Return the records at both ends of the links."""
+    return [record for revision, link in links for record in (revision, replaced_record(split_link(link)[0]))]
 
 
 def _pack_sorted(records: list[bytes]) -> bytes:

@@ -25,6 +25,8 @@ from etcdpy.state.mvcc.records import encode_main
 from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.state.mvcc.store import Store
 
 # Maximum rows per step, unless the store's `rows_max` is lower.
@@ -84,6 +86,10 @@ class RangeReader:
         self._is_selected = False
         self._is_counted = False
         self._cached_bytes = 0
+        # The records and the size limit of a chunk that `read` has put off, and whether the next one is such.
+        self._unfetched: list[bytes] | None = None
+        self._unfetched_bytes = 0
+        self._is_put_off = False
         self.count = 0
         self.has_more = False
         self.rows = 0
@@ -123,6 +129,7 @@ class RangeReader:
 
         A non-empty chunk has `keys_max` keys (0 means `rows_max`), unless it is the last one, reaches
         `bytes_max` or has waited for the disk. The last keys are returned by the step that sets `at_end`.
+        On a cold backend, an empty chunk comes before each chunk that is worth a `fetch`.
 
         Raises:
             Compacted: the read has delayed a compaction for too long.
@@ -132,6 +139,8 @@ class RangeReader:
             return []
         if self._keys_only:
             kvs = self._without_values(entries, bytes_max)
+        elif self._puts_off(entries, bytes_max):
+            return []
         else:
             values, added = self._values, self._values.added_bytes
             kvs = values.read_many(entries, bytes_max, kept=self._cached_bytes < _CACHED_BYTES_MAX)
@@ -146,6 +155,13 @@ class RangeReader:
                 key_of(kvs[-1]), self._end, self._before, self.count - self._limit
             )
         return kvs
+
+    def fetch(self, done: "Callable[[], None]") -> bool:
+        """Start loading the chunk that `read` has put off, if any. Return whether `done` will follow."""
+        records, self._unfetched = self._unfetched, None
+        if records is not None:
+            self._store.backend.fetch(records, self._unfetched_bytes, done)
+        return records is not None
 
     def read_metas(self, keys_max: int = 0) -> list[tuple[bytes, KeyMeta]]:
         """Like `read` for a `keys_only` request, but return (key, metadata) pairs, which is cheaper."""
@@ -183,6 +199,16 @@ class RangeReader:
     def close(self) -> None:
         """Stop reading, so that compactions can continue."""
         self._hold.release()
+
+    def _puts_off(self, entries: list[bytes], bytes_max: int) -> bool:
+        """Return whether the caller gets a chance to fetch these entries. It gets one chance per chunk."""
+        if self._is_put_off:
+            self._is_put_off, self._unfetched = False, None
+        elif len(entries) > 1 and self._store.backend.is_cold:
+            records = self._values.uncached_records(entries)
+            if records:
+                self._is_put_off, self._unfetched, self._unfetched_bytes = True, records, bytes_max
+        return self._is_put_off
 
     def _select_key(self, count_only: bool) -> None:
         """Fast path for a single-key request, which needs no scan, sort or filter."""

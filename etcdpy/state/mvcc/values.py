@@ -92,6 +92,10 @@ class Values:
                 break
         return kvs
 
+    def uncached_records(self, entries: list[bytes]) -> list[bytes]:
+        """Return the records that `read_many` would look up in the database."""
+        return [entry[:REVISION_BYTES] for entry in entries if entry not in self._cache]
+
     def _load(self, entry: bytes, kept: bool) -> bytes:
         revision = entry[:REVISION_BYTES]
         data = self._backend.get(_KEY, revision)

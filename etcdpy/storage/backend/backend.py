@@ -36,6 +36,7 @@ from etcdpy.storage.backend.errors import (
     explained,
     translate,
 )
+from etcdpy.storage.backend.fetching import Fetcher
 from etcdpy.storage.backend.file_check import BadPages, PageFile
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
 from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushQueue, FlushSchedule
@@ -104,6 +105,7 @@ class Backend(Layers):
             raise
         self._schedule = FlushSchedule(batch_interval_s, batch_operations_max, self.consistent_index)
         self._committer = None if call_soon is None else Committer(call_soon)
+        self._fetcher = None if call_soon is None else Fetcher(call_soon)
         self._defragmenter = Defragmenter(path, map_bytes, self._committer)
 
     @classmethod
@@ -162,6 +164,8 @@ class Backend(Layers):
         self._closed = True
         if self._committer is not None:
             self._committer.close()
+        if self._fetcher is not None:
+            self._fetcher.close()
         self._defragmenter.close()
         self._spare.release()
         self._close_database()
@@ -484,6 +488,16 @@ class Backend(Layers):
         Flush first if the view must include the latest writes. Close the view after use.
         """
         return self.database.view()
+
+    @property
+    def is_cold(self) -> bool:
+        """Whether records probably come from the disk, so that many of them should be fetched first."""
+        return self.database.is_cold and self._fetcher is not None
+
+    def fetch(self, records: list[bytes], bytes_max: int, done: Callable[[], None]) -> None:
+        """Load records of a cold backend into the page cache, then call `done` (see `Fetcher`)."""
+        assert self._fetcher is not None, "a backend without threads is never cold"
+        self._fetcher.submit(self.database, records, bytes_max, done)
 
     def check_free_pages(self) -> Iterator[None]:
         """Check LMDB's meta pages and free list in steps, with a view open. Raises BackendCorrupt."""

@@ -22,6 +22,7 @@ from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TA
 from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.deletion import close_deleted, has_links, is_large
 from etcdpy.storage.backend.errors import (
+    BackendClosed,
     BackendCorrupt,
     BackendError,
     BackendFull,
@@ -69,6 +70,8 @@ class Database:
         self.descriptor = lock_file(path)
         self.before_close: Callable[[], None] | None = None
         self.on_scan: Callable[[bool], None] | None = None
+        self.is_cold = False
+        """Whether the file is too large to be kept in the page cache."""
         self._views = 0
         self._is_retired = False
         self._had_links = has_links(self.descriptor)
@@ -190,9 +193,11 @@ class Database:
     def view(self) -> Reader:
         """Return a consistent view for a long read.
 
-        A retired database stays open until the view is closed.
+        A database that is retired afterwards stays open until the view is closed.
         """
         with self._views_lock:
+            if self._is_retired:
+                raise BackendClosed(f"{self.path} was replaced")
             self._views += 1
         try:
             return Reader(self.env, self.buckets, self.tails, self._view_closed, self.seal, self.set_scanning)

@@ -32,6 +32,7 @@ class Residency:
         try:
             if database is not self._database:
                 self._switch_to(database)
+            database.is_cold = database.size_bytes > self._cache_bytes
             if self._is_locking and self._mapping is not None:
                 self._mapping.lock(database.size_bytes)
         except OSError as error:

@@ -54,6 +54,7 @@ class MemoryBackend(Tables):
     """
 
     growth_bytes = 0
+    is_cold = False
     lack_of_room: BackendError | None = None
     failure: BackendError | None = None
     path = Path("/member/snap/db")

@@ -140,6 +140,9 @@ class PagedRead:
             self._wait(Need.CHUNK, 0, step)
 
     def _run(self, step: Callable[[], None]) -> None:
+        for reader in self._readers:
+            if reader.fetch(partial(self._member.work.add, partial(self._run, step), self._client)):
+                return
         self._is_scheduled = False
         self._client.running_reads -= 1
         self._client.shared.wake()
