@@ -12,6 +12,7 @@ from etcdpy.server.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.history_limit import HistoryLimit
 from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.thresholds import PEER_BYTES_MIN
 from etcdpy.storage.backend.errors import VolumeFull
 from etcdpy.storage.backend.volume import Volume
 from tests.server.space_cluster import SpaceCluster, count, logged
@@ -114,15 +115,18 @@ def test_the_alarm_for_a_volume_ends_when_there_is_room_with_a_margin() -> None:
     cluster.propose(leader, "put", PUT)
 
 
-def test_no_write_enters_the_log_during_the_alarm_of_a_short_volume() -> None:
+@pytest.mark.parametrize(("free", "is_logged"), [(74 * MB, False), (800 * MB, True)])
+def test_no_write_enters_the_log_during_the_alarm_of_a_short_volume(free: int, is_logged: bool) -> None:
     """The defragmentation that ends the alarm may leave no room for another segment."""
     cluster, leader = needed_leader()
+    cluster.put(b"key", bytes(MB), count=3)
     set_free(leader, 10 * MB)
     cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
-    set_free(leader, 200 * MB)
+    set_free(leader, free)
     cluster.run_for(3)
+    assert leader.runtime.background.space.volumes.writable_bytes > PEER_BYTES_MIN
     alarmed = [one for one in cluster.processes if one.member.state.alarms.active]
-    assert [is_admitted(one, PUT) for one in alarmed] == [False, False]
+    assert [is_admitted(one, PUT) for one in alarmed] == [is_logged, is_logged]
 
 
 def test_a_defragmentation_right_after_the_alarm_may_use_the_reserve(monkeypatch) -> None:
@@ -135,6 +139,7 @@ def test_a_defragmentation_right_after_the_alarm_may_use_the_reserve(monkeypatch
         pass
     cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
     assert kept[-1] > 20 * MB
+    leader.member.state.backend.growth_bytes = 5 * MB
     leader.api.defragment(lambda _: None)
     assert kept[-1] == 0
 

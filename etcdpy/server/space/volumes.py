@@ -314,14 +314,18 @@ class VolumeMonitor:
         }
 
     def _is_short_member_alarmed(self) -> bool:
-        """Return whether a member without ample space has raised the alarm.
+        """Return whether a member that has raised the alarm is too full to log even rejected entries.
 
-        Its log must not grow by rejected entries: its defragmentation may take the room of the next segment.
+        Its defragmentation may take the space of its next WAL segment.
         """
-        member, active = self._member, self._member.state.alarms.active
-        if self.writable_bytes is not None and (NOSPACE, member.member_id) in active:
-            return True
-        return bool(active) and any((NOSPACE, member_id) in active for member_id in self._peer_limits)
+        member, backend, active = self._member, self._member.state.backend, self._member.state.alarms.active
+        if not active:
+            return False
+        limits = dict(self._peer_limits)
+        if self.writable_bytes is not None:
+            limits[member.member_id] = backend.size_bytes + self.writable_bytes - PEER_BYTES_MIN
+        needed = backend.size_bytes + backend.live_bytes + self._storage.segment_room[1]
+        return any((NOSPACE, member_id) in active and limit < needed for member_id, limit in limits.items())
 
     def _is_needed_for_quorum(self, growth_bytes: int = 0) -> bool:
         """Return whether the other connected voters with free space cannot form a quorum on their own.
