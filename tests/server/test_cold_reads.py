@@ -15,6 +15,7 @@ from etcdpy.client import prefix
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup import databases
 from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.errors import BackendClosed
 from etcdpy.storage.backend.fetching import THREADS_MAX
 from tests.server.test_waiting_flush import running
 from tests.support.client import Client
@@ -100,9 +101,12 @@ def test_a_fetch_ends_whatever_has_happened_to_the_file(tmp_path):
     backend.put(Bucket.KEY, b"record", b"value")
     backend.flush_sync()
     replaced = backend.database
-    backend.defragment(ended.append)
-    while not ended:
-        loop.get(timeout=60)()
+    with backend.view():
+        backend.defragment(ended.append)
+        while not ended:
+            loop.get(timeout=60)()
+        with pytest.raises(BackendClosed):  # another thread may close the file at any moment
+            replaced.view()
     for state, database in [("open", backend.database), ("replaced", replaced), ("closed", backend.database)]:
         if state == "closed":
             backend.close()
@@ -110,3 +114,17 @@ def test_a_fetch_ends_whatever_has_happened_to_the_file(tmp_path):
         loop.get(timeout=60)()
         assert database.open_readers == 1
     assert ended == [None, "open", "replaced", "closed"]
+    assert not any(thread.is_alive() for thread in backend._fetcher._threads._threads)
+
+
+def test_the_response_to_a_write_waits_for_no_fetch(tmp_path, monkeypatch):
+    """A compaction could fail it meanwhile."""
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"key"))
+
+    async def scenario():
+        async with cold_member(tmp_path, monkeypatch) as (server, _):
+            response = await call(server, pb.TxnRequest(success=[put, pb.RequestOp(request_range=LIST)]))
+            assert len(response.responses[1].response_range.kvs) == PODS
+            assert not server.member.state.backend._fetcher._threads._threads
+
+    asyncio.run(scenario())

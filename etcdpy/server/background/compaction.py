@@ -33,6 +33,7 @@ BUSY_QUOTA_SHARE_MAX = 0.6
 BUSY_PAUSE_S_MAX = 1.0
 # Writes are applied in batches, so their rate is measured over at least this time.
 RATE_S_MIN = 0.1
+FETCHED_BYTES_MAX = 32 << 20
 
 
 class Compactions:
@@ -105,16 +106,18 @@ class Compactions:
         has_more = self._compact(rows_max)
         took_s = member.clock() - began
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
-        if has_more:
-            self._is_sleeping = True
-            state.store.compactor.fetch(lambda: self._sleep(began, took_s))
-        else:
+        self._is_sleeping = has_more
+        if not has_more:
             self._finish(self._started_at)
+        elif records := state.store.compactor.unfetched:  # such a step is only a part of a batch
+            state.backend.fetch(records, FETCHED_BYTES_MAX, lambda: self._sleep(began, took_s, 0))
+        else:
+            self._sleep(began, took_s, config.compaction_sleep_interval_s)
         return False
 
-    def _sleep(self, began: float, took_s: float) -> None:
+    def _sleep(self, began: float, took_s: float, interval_s: float) -> None:
         """Pause after a step. Busy writers compete for the disk, so the fetch counts as work too."""
-        now, interval_s = self._member.clock(), self._member.config.compaction_sleep_interval_s
+        now = self._member.clock()
         busy_s = min(BUSY_PAUSE_FACTOR * (now - began), BUSY_PAUSE_S_MAX) if self._gives_way(now) else 0
         self._timer.call_later(interval_s or max(took_s, busy_s), self._end_sleep)
 

@@ -23,7 +23,7 @@ is removed like any other, which is how a single member gets rid of it. Damage i
 then has no hash.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from heapq import merge
 from typing import Final
 
@@ -70,9 +70,8 @@ NOTHING_COMPACTED: Final = -1
 TAIL_ROWS_PER_LINK: Final = 8
 # Maximum pages of links that are sorted together as one window. At 1,000 links per page, that is 18 MB.
 WINDOW_RUNS_MAX: Final = 1024
-# On a cold backend, the records of this many links are fetched together, up to this size.
+# On a cold backend, the records of this many links are fetched together.
 FETCHED_LINKS: Final = 64
-FETCHED_BYTES_MAX: Final = 32 << 20
 
 
 class Compaction:
@@ -431,12 +430,10 @@ class Compactor:
             self.is_pending = bool(self._waiting)
         return self.is_pending
 
-    def fetch(self, done: Callable[[], None]) -> None:
-        """Call `done` when the records of the next step are in memory, which is usually at once."""
-        if self._waiting and self._waiting[0].unfetched:
-            self._backend.fetch(self._waiting[0].unfetched, FETCHED_BYTES_MAX, done)
-        else:
-            done()
+    @property
+    def unfetched(self) -> list[bytes]:
+        """The records that are worth fetching before the next step. There are none on a warm backend."""
+        return self._waiting[0].unfetched if self._waiting else []
 
     def hash_job(self, revision: int, rows_max: int) -> CompactionHashJob | None:
         """Return a job that computes the hash of the compaction at this revision, or None if unavailable."""

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 STEP_ROWS_MAX: Final = 1024
 # Maximum bytes that one read adds to the value cache, so that it does not evict everything else.
 _CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
+# So few records are read directly, because a fetch may have to wait for those of other clients.
+_DIRECT_RECORDS_MAX: Final = 4
 _VALUE: Final[int] = RangeRequest.VALUE
 
 
@@ -61,6 +63,8 @@ class RangeReader:
         has_more: whether the limit omitted any keys. Valid once `at_end`.
         rows: the number of rows that the last step visited.
         rows_max: the maximum number of rows per step.
+        may_put_off: whether `read` returns an empty chunk before each chunk that is worth a `fetch`.
+        is_put_off: whether the last chunk was such an empty one.
     """
 
     def __init__(self, store: "Store", values: Values, request: RangeRequest, revision: int) -> None:
@@ -86,10 +90,10 @@ class RangeReader:
         self._is_selected = False
         self._is_counted = False
         self._cached_bytes = 0
-        # The records and the size limit of a chunk that `read` has put off, and whether the next one is such.
+        self.may_put_off = self.is_put_off = False
+        # The records and the size limit of the chunk that was put off, until they are fetched.
         self._unfetched: list[bytes] | None = None
         self._unfetched_bytes = 0
-        self._is_put_off = False
         self.count = 0
         self.has_more = False
         self.rows = 0
@@ -129,7 +133,6 @@ class RangeReader:
 
         A non-empty chunk has `keys_max` keys (0 means `rows_max`), unless it is the last one, reaches
         `bytes_max` or has waited for the disk. The last keys are returned by the step that sets `at_end`.
-        On a cold backend, an empty chunk comes before each chunk that is worth a `fetch`.
 
         Raises:
             Compacted: the read has delayed a compaction for too long.
@@ -202,13 +205,13 @@ class RangeReader:
 
     def _puts_off(self, entries: list[bytes], bytes_max: int) -> bool:
         """Return whether the caller gets a chance to fetch these entries. It gets one chance per chunk."""
-        if self._is_put_off:
-            self._is_put_off, self._unfetched = False, None
-        elif len(entries) > 1 and self._store.backend.is_cold:
+        if self.is_put_off:
+            self.is_put_off, self._unfetched = False, None
+        elif self.may_put_off and self._store.backend.is_cold:
             records = self._values.uncached_records(entries)
-            if records:
-                self._is_put_off, self._unfetched, self._unfetched_bytes = True, records, bytes_max
-        return self._is_put_off
+            if len(records) > _DIRECT_RECORDS_MAX:
+                self.is_put_off, self._unfetched, self._unfetched_bytes = True, records, bytes_max
+        return self.is_put_off
 
     def _select_key(self, count_only: bool) -> None:
         """Fast path for a single-key request, which needs no scan, sort or filter."""

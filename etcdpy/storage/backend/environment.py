@@ -42,7 +42,7 @@ from etcdpy.storage.backend.tally import Tally
 MAP_BYTES: Final = 1 << 40
 MAP_BYTES_MIN: Final = 1 << 28
 
-# Reader slots: one for each running Snapshot or Hash RPC, one for the event loop, and the rest for tools.
+# Reader slots: one for each running Snapshot, Hash RPC or fetch, one for the event loop, the rest for tools.
 READERS_MAX: Final = 126
 
 # py-lmdb 3 has two engines with different file formats. Always use LMDB 0.9, regardless of the default.

@@ -26,6 +26,8 @@ from etcdpy.api.rpc.port.overload_report import Reason
 from etcdpy.foundation.metrics import exposition
 from etcdpy.net.http2 import ErrorCode
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.mvcc.values import Values
+from etcdpy.storage.backend import Backend
 from tests.api.rpc.grpc_wire import pack_message
 from tests.api.rpc.harness import run_async
 from tests.api.rpc.listening import WATCH, LogRecorder, client_port, port_member
@@ -73,6 +75,19 @@ async def small_port(tmp_path, **bounds):
     await wait_until(lambda: not port.response_bytes and not port.request_bytes)
     shared = port.backpressure
     assert (shared.waiting_clients, shared.receiving_bytes, shared.socket_bytes) == (0, 0, 0)
+
+
+@pytest.fixture(params=["warm", pytest.param("cold", marks=pytest.mark.patches)])
+def _disk(request, monkeypatch):
+    """With a cold disk, each chunk of a list waits for a fetch."""
+
+    def fetch(_backend, _records, _bytes_max, done):
+        asyncio.get_running_loop().call_soon(done)
+
+    if request.param == "cold":
+        monkeypatch.setattr(Backend, "is_cold", True)
+        monkeypatch.setattr(Backend, "fetch", fetch)
+        monkeypatch.setattr(Values, "uncached_records", lambda _, entries: entries)
 
 
 def list_request(number):
@@ -132,6 +147,7 @@ async def read_events(peer, stream_id, count):
 
 
 @pytest.mark.parametrize("path", LISTS)
+@pytest.mark.usefixtures("_disk")
 @run_async
 async def test_more_lists_than_fit_into_memory_all_succeed(tmp_path, path):
     async with small_port(tmp_path) as scene:
@@ -144,6 +160,7 @@ async def test_more_lists_than_fit_into_memory_all_succeed(tmp_path, path):
 
 
 @pytest.mark.parametrize("path", [RANGE, RANGE_STREAM])
+@pytest.mark.usefixtures("_disk")
 @run_async
 async def test_client_may_read_its_last_list_first(tmp_path, path):
     async with small_port(tmp_path) as scene:
@@ -155,6 +172,7 @@ async def test_client_may_read_its_last_list_first(tmp_path, path):
         assert scene.peak < LIMIT // 2
 
 
+@pytest.mark.usefixtures("_disk")
 @run_async
 async def test_small_calls_and_other_clients_pass_waiting_lists(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -174,6 +192,7 @@ async def test_small_calls_and_other_clients_pass_waiting_lists(tmp_path):
         assert scene.peak < LIMIT // 2
 
 
+@pytest.mark.usefixtures("_disk")
 @run_async
 async def test_lists_of_a_client_that_has_gone_are_not_read(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -500,6 +519,7 @@ def gateway_list(path, number=0):
 
 
 @pytest.mark.parametrize("path", ["range", "txn"])
+@pytest.mark.usefixtures("_disk")
 @run_async
 async def test_lists_of_the_gateway_use_the_same_memory(tmp_path, path):
     async with small_port(tmp_path) as scene:
@@ -526,6 +546,7 @@ async def leave_gateway_list_unread(scene, path):
 
 
 @pytest.mark.parametrize("path", ["range", "txn"])
+@pytest.mark.usefixtures("_disk")
 @run_async
 async def test_one_huge_list_of_the_gateway_leaves_memory_for_others(tmp_path, path):
     async with small_port(tmp_path) as scene:

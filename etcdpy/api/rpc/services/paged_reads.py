@@ -11,7 +11,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.grpc.backpressure import Need
+from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large
 from etcdpy.proto.wire.parts import total_size
@@ -62,8 +62,8 @@ class PagedRead:
 
     Args:
         on_read: called with True once everything has been read, or with False if the RPC ends earlier.
-        may_wait: whether the read may wait for memory. False when responding to a committed write, because a
-            compaction during the wait could discard the data for the response.
+        may_wait: whether the read may wait for memory or for a fetch. False when responding to a committed
+            write, because a compaction during the wait could discard the data for the response.
     """
 
     def __init__(
@@ -83,6 +83,8 @@ class PagedRead:
         self._is_sorting = False
         self._store = member.state.store
         self._readers = readers
+        for reader in readers:
+            reader.may_put_off = may_wait
         self._on_read = on_read
         self._is_scheduled = False
         call.on_cancel = self._close
@@ -221,6 +223,10 @@ class LargeResponse(PagedRead):
         self._is_buffered_whole = call.memory_of_long_reply(1) > 0
         self._is_collecting = True
         self._collected_bytes = 0
+        if ranges and ranges[0].reader.is_put_off and not self._is_buffered_whole:
+            # The first chunk would have counted against the admission of further reads.
+            self._collected_bytes = READ_BYTES
+            self._client.reserve(READ_BYTES)
         self._collected_keys = 0
         self._measured = [MeasuredRange(one.reader) for one in ranges]
         self._unmeasured: deque[MeasuredRange] = deque(self._measured)

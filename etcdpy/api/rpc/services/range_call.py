@@ -165,6 +165,7 @@ class RangeCall:
         client = call.client
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)
+        reader.may_put_off = is_admitted
         try:
             kvs = reader.read(0, STEP_BYTES if is_admitted and client.may_buffer else SMALL_BYTES)
         except FAULTS:
