@@ -186,7 +186,10 @@ class Store:
         before, began = count(), time.monotonic()
         with self._scene.client(self._member) as client:
             client.call(pb.CompactionRequest(revision=client.revision()), WAIT_S_MAX)
-        eventually(lambda: count() > before, WAIT_S_MAX)
+        while count() <= before:
+            if time.monotonic() - began > WAIT_S_MAX:
+                raise TimeoutError("the compaction has not ended")
+            time.sleep(1)  # frequent scrapes would lower the rate of updates
         return time.monotonic() - began
 
     def _ctl(self, *arguments: str) -> None:
