@@ -44,7 +44,7 @@ from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
-from etcdpy.storage.backend.structure import TableCheck, check_free_pages
+from etcdpy.storage.backend.structure import FREE_TREE, TableCheck, check_free_pages
 from etcdpy.storage.backend.transaction import Transaction
 from etcdpy.storage.backend.volume import Spare
 
@@ -511,7 +511,7 @@ class Backend(Layers):
 
     def check_table_pages(self) -> Iterator[None]:
         """Check the pages of all tables in steps, with no view open between them. Raises BackendCorrupt."""
-        for name in TABLE_NAMES:
+        for name in (*TABLE_NAMES, FREE_TREE):
             start: bytes | None = b""
             while start is not None:
                 try:

@@ -29,6 +29,8 @@ from etcdpy.storage.backend.file_check import (
 
 # Table descriptor: padding, flags, depth, three page counts, row count, root page.
 TABLE: Final = Struct("=IHHQQQQQ")
+# The name for the tree of the free list, which has none in the file.
+FREE_TREE: Final = b"(free list)"
 _IS_TABLE: Final = 2  # the flag of a row in the main tree that is a table descriptor
 _NUMBER: Final = Struct("=Q")
 _OVERFLOW_PAGE: Final = Struct("=QHHI")  # page number, padding, flags, number of pages
@@ -124,7 +126,7 @@ class TableCheck:
         self._data.close()
 
     def check_table(self, name: bytes) -> None:
-        """Check one of `tables`."""
+        """Check one of `tables`, or FREE_TREE."""
         self.check_part(name, b"", 0)
 
     def check_part(self, name: bytes, start: bytes, leaves_max: int) -> bytes | None:
@@ -133,6 +135,11 @@ class TableCheck:
         A limited part also ends when it has waited for the disk, even in the middle of a leaf.
         """
         try:
+            if name == FREE_TREE:
+                root, rows = self._file.free_root, self._file.free_rows
+                return self._check_tree(
+                    root, rows, None, is_numbered=True, start=start, leaves_max=leaves_max
+                )
             if len(self.tables.get(name, b"")) != TABLE.size:
                 raise BadPages("its descriptor cannot be read")
             _, flags, _, _, _, _, rows, root = TABLE.unpack(self.tables[name])
@@ -144,7 +151,7 @@ class TableCheck:
 
     def check_rest(self) -> None:
         """Check the meta pages, and that no page of the tables checked so far is on the free list."""
-        self._check_tree(self._file.free_root, self._file.free_rows, None, is_numbered=True)
+        self.check_table(FREE_TREE)
         for _ in check_free_pages(self._file, self._is_visited):
             pass
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
-from etcdpy.storage.backend.file_check import PageFile
+from etcdpy.storage.backend.file_check import NODE, PAGE, PageFile
 from etcdpy.storage.backend.structure import check_structure
 
 
@@ -31,6 +31,39 @@ def test_deleted_file_is_found_while_running(tmp_path: Path) -> None:
     with pytest.raises(BackendCorrupt, match="No such file"):
         list(backend.check_free_pages())
     backend.abandon()
+
+
+def test_a_free_list_under_the_wrong_transaction_is_found_while_running(tmp_path: Path) -> None:
+    path = tmp_path / "db"
+    write_some(path, b"a")
+    pages, _ = pages_of(path)
+    assert pages.free_rows > 1
+    start = pages.free_root * pages.page_bytes
+    (first_row,) = struct.unpack_from("=H", path.read_bytes(), start + PAGE.size)
+    backend = Backend.open(path, map_bytes=1 << 28)
+    assert list(backend.check_table_pages())
+    with path.open("r+b") as file:
+        file.seek(start + first_row + NODE.size)
+        file.write(struct.pack("=Q", 1 << 40))
+    with pytest.raises(BackendCorrupt, match=r"free list.*not in order"):
+        list(backend.check_table_pages())
+    backend.abandon()
+
+
+def test_a_long_free_list_is_checked_in_parts_while_it_changes(tmp_path: Path) -> None:
+    backend = Backend.open(tmp_path / "db", map_bytes=1 << 28, sync=False)
+
+    def write(rows: int) -> None:
+        for number in range(rows):
+            backend.put(Bucket.INDEX, b"%d" % number, bytes(5000))
+        backend.flush_sync()
+
+    steps_before = len(list(backend.check_table_pages()))
+    with backend.view():  # no page is reused
+        for rows in [1] * 800 + [400] * 2:
+            write(rows)
+    assert len([write(3) for _ in backend.check_table_pages()]) > steps_before
+    backend.close()
 
 
 @pytest.mark.parametrize("damage", ["order", "count", "meta"])
