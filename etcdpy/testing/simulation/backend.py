@@ -144,6 +144,10 @@ class MemoryBackend(Tables):
 
     # Batches.
 
+    def fetch(self, _records: list[bytes], _bytes_max: int, done: Callable[[], None]) -> None:
+        """Call `done` at once, because all records are in memory."""
+        done()
+
     def explain(self, error: Exception) -> BackendError | None:
         return error if isinstance(error, BackendCorrupt) else None
 
