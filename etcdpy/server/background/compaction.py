@@ -25,7 +25,7 @@ COMPACTION_HOLD_S_MAX = 60.0
 # priority.
 COMPACTION_HOLD_QUOTA_SHARE = 0.8
 # The pause after a step is as long as the step. Above this rate of writes it is longer by the factor, so that
-# they lose less than a tenth of their rate, unless the data fills this fraction of the quota.
+# it takes less than a tenth of the time, unless the data fills this fraction of the quota.
 BUSY_WRITES_PER_S = 1000
 BUSY_PAUSE_FACTOR = 15
 BUSY_QUOTA_SHARE_MAX = 0.6
@@ -33,6 +33,7 @@ BUSY_QUOTA_SHARE_MAX = 0.6
 BUSY_PAUSE_S_MAX = 1.0
 # Writes are applied in batches, so their rate is measured over at least this time.
 RATE_S_MIN = 0.1
+# A fetch stops at this size. The event loop reads the remaining records of its links itself.
 FETCHED_BYTES_MAX = 32 << 20
 
 

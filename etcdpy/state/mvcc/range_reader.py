@@ -204,7 +204,7 @@ class RangeReader:
         self._hold.release()
 
     def _puts_off(self, entries: list[bytes], bytes_max: int) -> bool:
-        """Return whether the caller gets a chance to fetch these entries. It gets one chance per chunk."""
+        """Return whether to delay this chunk, so that it can be fetched. No chunk is delayed twice."""
         if self.is_put_off:
             self.is_put_off, self._unfetched = False, None
         elif self.may_put_off and self._store.backend.is_cold:
