@@ -54,6 +54,7 @@ class CommittedEntries:
     Attributes:
         waiting: the queued entries.
         rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
+        queued_bytes: the size of the requests applied behind the running flush. The Raft loop resets it.
     """
 
     def __init__(
@@ -71,6 +72,7 @@ class CommittedEntries:
         self.waiting: deque[Entry] = deque()
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
+        self.queued_bytes = 0
         self._awaits_flush = False
         self._may_derive_history = True  # cached, so that later batches skip a lookup in uncompiled code
         # The backend already contains the entries up to this index. Replaying them after a restart only
@@ -215,6 +217,7 @@ class CommittedEntries:
             result = applier.apply(kind, request, info, entry.index, needs_response, self.rows_left + 1)
         self.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
         if result is not None:
+            self.queued_bytes += len(entry.data)
             self._answer(entry, applier.kind_name, request, result)
         elif applier.needs_flush:
             self._flush()

@@ -41,6 +41,11 @@ UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
 LATE_HEARTBEATS: Final = 2
 # New writes are held back while more than this many operations are queued behind the running flush.
 OVERLOAD_OPERATIONS: Final = 400_000
+# The same limit for bytes. Entries stay in memory until a flush allows a Raft snapshot, and a restart loads
+# them again, so both would grow for as long as a flush stalls.
+OVERLOAD_BYTES: Final = 32 << 20
+# Entries from peers cannot wait here, so they are dropped instead, but only above this higher limit.
+OVERLOAD_BYTES_FOR_PEERS: Final = 128 << 20
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -84,6 +89,7 @@ class RaftLoop:
         self._ticked_at = clock()
         self._late_s = LATE_HEARTBEATS * tick_s
         self._is_overloaded = False  # whether backend flushes are so far behind that new writes must wait
+        self._flushed_batches = 0  # the backend's count at the last tick
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
         self._held_messages: Sequence[Message] = ()
@@ -100,12 +106,15 @@ class RaftLoop:
         self._leader_monitor.received(message)
         if self._lost.terms:
             self._lost.received(message)
+        is_full = self.committed.queued_bytes > OVERLOAD_BYTES_FOR_PEERS
         if message.type is MessageType.PROP:
+            if is_full:
+                return  # the proposals time out
             is_repeated = member.state.membership.may_include_3_5
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
             message.type is MessageType.APP
-            and len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+            and (is_full or len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX)
             and self._background.repair.received is None  # a repair needs the log up to its database
         ):
             return  # drop it; the leader will resend the entries
@@ -130,11 +139,21 @@ class RaftLoop:
         self._request_read_index(member.reads.retry(now))
         member.check_transfers(now)
         self._background.tick(now)
-        backend = member.state.backend
+        self._check_flush()
+        member.wakeup.wake()
+
+    def _check_flush(self) -> None:
+        """Decide whether new writes must wait for the running flush."""
+        backend = self._member.state.backend
         # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
         # the alarm must get through.
-        self._is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS and backend.lack_of_room is None
-        member.wakeup.wake()
+        has_room = backend.lack_of_room is None
+        if not (has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches):
+            self.committed.queued_bytes = 0
+        self._flushed_batches = backend.flushed_batches
+        self._is_overloaded = has_room and (
+            backend.open_operations > OVERLOAD_OPERATIONS or self.committed.queued_bytes > OVERLOAD_BYTES
+        )
 
     def _count_late_heartbeats(self, now: float) -> None:
         """Count heartbeats that were late because the process was paused or busy."""

@@ -59,7 +59,6 @@ class MemoryBackend(Tables):
     failure: BackendError | None = None
     path = Path("/member/snap/db")
     pending_operations = open_operations = 0
-    # Never incremented, because reads see all data whether or not it has been flushed.
     flushed_batches = 0
 
     def __init__(
@@ -252,6 +251,7 @@ class MemoryBackend(Tables):
             database.apply(changes)
             database.index, database.term, database.digest = index, term, digest
             self._flushed_index = index
+            self.flushed_batches += 1
 
     def view(self) -> View:
         """Return a copy of everything that has been flushed."""

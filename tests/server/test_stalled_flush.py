@@ -1,0 +1,102 @@
+"""A member limits the bytes that it accepts while a flush of its database stalls."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server import raft_loop
+from etcdpy.storage.backend.errors import VolumeFull
+from tests.server.three_members import TICK_S, ThreeMembers
+
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
+
+VALUE_BYTES, PUTS = 1000, 30
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES", 5 * VALUE_BYTES)
+    monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES_FOR_PEERS", 10 * VALUE_BYTES)
+    return ThreeMembers()
+
+
+@contextmanager
+def stalled_flush(cluster, process):
+    backend, jobs = process.member.state.backend, []
+    cluster.run_until(lambda: not backend.is_flushing)
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(backend, "_submit", jobs.append)
+        backend.flush()
+        yield
+    for job in jobs:
+        job()
+
+
+def put_slowly(cluster, process):
+    """Start one put per tick. Return a list that receives their results."""
+    results = []
+    for number in range(PUTS):
+        request = pb.PutRequest(key=b"%d" % number, value=bytes(VALUE_BYTES))
+        process.member.propose("put", request.SerializeToString(), results.append)
+        process.run_pending()
+        cluster.run_for(TICK_S)
+    return results
+
+
+def assert_all_succeed(cluster, results):
+    cluster.run_until(lambda: len(results) == PUTS)
+    assert [result.error for result in results] == [None] * PUTS
+
+
+def keys_of(process):
+    return process.member.state.store.counts.total
+
+
+def test_writes_without_a_stall_do_not_wait(cluster):
+    assert len(put_slowly(cluster, cluster.elect())) == PUTS
+
+
+def test_own_writes_wait_for_the_flush(cluster):
+    leader = cluster.elect()
+    with stalled_flush(cluster, leader):
+        results = put_slowly(cluster, leader)
+        assert 5 <= len(results) <= 7
+    assert_all_succeed(cluster, results)
+
+
+def test_writes_continue_if_the_next_flush_starts_at_once(cluster):
+    leader = cluster.elect()
+    with stalled_flush(cluster, leader):
+        results = put_slowly(cluster, leader)
+    with stalled_flush(cluster, leader):
+        assert_all_succeed(cluster, results)
+
+
+def test_a_follower_takes_the_entries_after_the_flush(cluster):
+    leader = cluster.elect()
+    follower = cluster.others(leader)[0]
+    with stalled_flush(cluster, follower):
+        assert len(put_slowly(cluster, leader)) == PUTS
+        assert 10 <= keys_of(follower) <= 12
+    cluster.run_until(lambda: keys_of(follower) == PUTS)
+
+
+def test_the_leader_drops_forwarded_writes_until_the_flush_ends(cluster):
+    leader = cluster.elect()
+    follower = cluster.others(leader)[0]
+    with stalled_flush(cluster, leader):
+        results = put_slowly(cluster, follower)
+        assert 10 <= len(results) == keys_of(leader) <= 12
+    cluster.run_for(2 * TICK_S)
+    cluster.propose(follower, "put", pb.PutRequest(key=b"later"))
+    assert follower.member.state.store.get(b"later")
+
+
+def test_a_flush_that_waits_for_space_holds_nothing_back(cluster):
+    """The proposal that raises the alarm must get through."""
+    leader = cluster.elect()
+    with stalled_flush(cluster, leader):
+        results = put_slowly(cluster, leader)
+        leader.member.state.backend.lack_of_room = VolumeFull("no space")
+        assert_all_succeed(cluster, results)
