@@ -54,7 +54,7 @@ class CommittedEntries:
     Attributes:
         waiting: the queued entries.
         rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
-        queued_bytes: the size of the requests applied behind the running flush. The Raft loop resets it.
+        queued_bytes: the size of the entries added during the running flush. The Raft loop resets it.
     """
 
     def __init__(
@@ -87,6 +87,8 @@ class CommittedEntries:
                 history.derive(entries)
             self._may_derive_history = history.is_deriving
         self.waiting.extend(entries)
+        for entry in entries:
+            self.queued_bytes += len(entry.data)
         if self._apply_some():
             self._job.wake()
 
@@ -217,7 +219,6 @@ class CommittedEntries:
             result = applier.apply(kind, request, info, entry.index, needs_response, self.rows_left + 1)
         self.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
         if result is not None:
-            self.queued_bytes += len(entry.data)
             self._answer(entry, applier.kind_name, request, result)
         elif applier.needs_flush:
             self._flush()

@@ -44,8 +44,9 @@ OVERLOAD_OPERATIONS: Final = 400_000
 # The same limit for bytes. Entries stay in memory until a flush allows a Raft snapshot, and a restart loads
 # them again, so both would grow for as long as a flush stalls.
 OVERLOAD_BYTES: Final = 32 << 20
-# Entries from peers cannot wait here, so they are dropped instead, but only above this higher limit.
-OVERLOAD_BYTES_FOR_PEERS: Final = 128 << 20
+# A follower drops incoming appends at this higher limit, because the leader has to send them again. A leader
+# accepts all forwarded writes, or its stalled flush would stop the writes of the healthy members too.
+OVERLOAD_BYTES_OF_FOLLOWER: Final = 128 << 20
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -106,15 +107,15 @@ class RaftLoop:
         self._leader_monitor.received(message)
         if self._lost.terms:
             self._lost.received(message)
-        is_full = self.committed.queued_bytes > OVERLOAD_BYTES_FOR_PEERS
         if message.type is MessageType.PROP:
-            if is_full:
-                return  # the proposals time out
             is_repeated = member.state.membership.may_include_3_5
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
             message.type is MessageType.APP
-            and (is_full or len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX)
+            and (
+                len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+                or self.committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER
+            )
             and self._background.repair.received is None  # a repair needs the log up to its database
         ):
             return  # drop it; the leader will resend the entries

@@ -6,19 +6,20 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import raft_loop
+from etcdpy.server.proposals import ignore_result
 from etcdpy.storage.backend.errors import VolumeFull
 from tests.server.three_members import TICK_S, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
-VALUE_BYTES, PUTS = 1000, 30
+VALUE_BYTES, PUTS, ROWS_MAX = 1000, 30, 6
 
 
 @pytest.fixture
 def cluster(monkeypatch):
     monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES", 5 * VALUE_BYTES)
-    monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES_FOR_PEERS", 10 * VALUE_BYTES)
-    return ThreeMembers()
+    monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES_OF_FOLLOWER", 10 * VALUE_BYTES)
+    return ThreeMembers(rows_max=ROWS_MAX)
 
 
 @contextmanager
@@ -82,15 +83,22 @@ def test_a_follower_takes_the_entries_after_the_flush(cluster):
     cluster.run_until(lambda: keys_of(follower) == PUTS)
 
 
-def test_the_leader_drops_forwarded_writes_until_the_flush_ends(cluster):
+def test_a_stalled_leader_does_not_stop_the_writes_of_other_members(cluster):
     leader = cluster.elect()
-    follower = cluster.others(leader)[0]
     with stalled_flush(cluster, leader):
-        results = put_slowly(cluster, follower)
-        assert 10 <= len(results) == keys_of(leader) <= 12
-    cluster.run_for(2 * TICK_S)
-    cluster.propose(follower, "put", pb.PutRequest(key=b"later"))
-    assert follower.member.state.store.get(b"later")
+        assert_all_succeed(cluster, put_slowly(cluster, cluster.others(leader)[0]))
+
+
+def test_entries_behind_a_large_one_count_although_they_are_not_applied(cluster):
+    leader = cluster.elect()
+    operations = [{"request_put": {"key": b"big/%d" % number}} for number in range(10 * ROWS_MAX)]
+    cluster.propose(leader, "txn", pb.TxnRequest(success=operations))
+    with stalled_flush(cluster, leader):
+        delete = pb.DeleteRangeRequest(key=b"big/", range_end=b"big0")
+        leader.member.propose("delete_range", delete.SerializeToString(), ignore_result)
+        results = put_slowly(cluster, leader)
+        assert (results, len(leader.member.inbox.requests) > PUTS // 2) == ([], True)
+    assert_all_succeed(cluster, results)
 
 
 def test_a_flush_that_waits_for_space_holds_nothing_back(cluster):

@@ -444,14 +444,14 @@ class Backend(Layers):
         """Make a defragmentation fail if it would leave less than `size_bytes` free on the volume."""
         self._defragmenter.keep_free(size_bytes)
 
-    def switch_to(self, database: Database) -> None:
-        """Switch to the defragmented copy. It has all rows, including those of a flush in progress."""
+    def switch_to(self, database: Database) -> Database:
+        """Switch to the defragmented copy, and return the old file.
+
+        The copy has all rows, including those of a flush in progress.
+        """
         old, self.database = self.database, database
         self._renew_reader()
-        if self._committer is None:
-            old.retire()
-        else:  # the committer may still be writing to the old file, and unmapping a large file is slow
-            self._committer.submit(old.retire, ignore)
+        return old
 
     # ---- size and views
 

@@ -120,7 +120,7 @@ class Committer:
     """A thread that runs jobs in order and reports each result through `call_soon`."""
 
     def __init__(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
-        self._call_soon = call_soon
+        self.call_soon = call_soon
         self._jobs: SimpleQueue[Job | Event | None] = SimpleQueue()
         self._worker = Thread(target=self._run, name="backend-committer", daemon=True)
         self._worker.start()
@@ -156,4 +156,4 @@ class Committer:
             self._report(job)
 
     def _report(self, job: Job) -> None:
-        self._call_soon(lambda: job.done(job.error))
+        self.call_soon(lambda: job.done(job.error))

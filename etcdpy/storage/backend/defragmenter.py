@@ -1,12 +1,13 @@
 """Run a backend's defragmentations one at a time. `defragment.Copy` does the copying."""
 
 from pathlib import Path
+from threading import Thread
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.storage.backend.committer import Committer, Done
+from etcdpy.storage.backend.committer import Committer, Done, ignore
 from etcdpy.storage.backend.defragment import Copy
-from etcdpy.storage.backend.environment import remove_file
+from etcdpy.storage.backend.environment import Database, remove_file
 from etcdpy.storage.backend.errors import BackendError
 
 if TYPE_CHECKING:
@@ -33,16 +34,16 @@ class Defragmenter:
         self._copy_path = path.with_name(path.name + COPY_SUFFIX)
         self._map_bytes = map_bytes
         self._committer = committer
-        self._callbacks: list[Done] = []  # the first callback belongs to the copy in progress
+        self._callbacks: list[Done] = []  # the first callback belongs to the defragmentation in progress
         self._started_at = 0.0
-        self._old_files = 0
+        self._deletion: Thread | None = None
         self._keep_free_bytes = KEEP_FREE_BYTES_MIN
         self._is_closed = False
         remove_file(self._copy_path)  # a crash may have left an unfinished copy
 
     @property
     def is_busy(self) -> bool:
-        return self.copy is not None or self._old_files > 0
+        return bool(self._callbacks)
 
     def add(self, backend: "Backend", done: Done) -> None:
         """Start a defragmentation, or queue it if one is in progress."""
@@ -50,7 +51,7 @@ class Defragmenter:
             done(backend.failure)
             return
         self._callbacks.append(done)
-        if self.copy is None:
+        if len(self._callbacks) == 1:
             self._begin_copy(backend)
 
     def keep_free(self, size_bytes: int) -> None:
@@ -66,8 +67,10 @@ class Defragmenter:
                 self._committer.drain()
 
     def close(self) -> None:
-        """Remove the unfinished copy. The committer thread must have exited."""
+        """Remove the unfinished copy, or wait for the old file. The committer thread must have exited."""
         self._is_closed = True
+        if self._deletion is not None:
+            self._deletion.join()
         if self.copy is not None:
             self.copy.close()
 
@@ -102,26 +105,49 @@ class Defragmenter:
             assert self._committer is not None, "a copy without a committer is complete at once"
             self._committer.submit(copy.step, lambda failure: self._continue(backend, failure))
             return
-        if error is None:
-            backend.switch_to(copy.database)
-        elif not self._is_closed:
+        old = backend.switch_to(copy.database) if error is None else None
+        if error is not None and not self._is_closed:
             copy.close()
             if copy.is_placed:
                 backend.fail(error)
         self.copy = None
         backend.metrics.defragmenting = 0
         backend.metrics.defragments_s.observe(perf_counter() - self._started_at)
+        if old is None:
+            self._finish(backend, error)
+        else:
+            self._free(backend, old)
+
+    def _free(self, backend: "Backend", old: Database) -> None:
+        """Free the old file, then finish. The caller and the next copy expect its space to be available."""
+        committer = self._committer
+        if committer is None:
+            old.retire()
+            self._finish(backend, None)
+            return
+
+        def free() -> None:
+            try:
+                old.retire()
+            finally:
+                committer.call_soon(lambda: self._finish(backend, None))
+
+        def start() -> None:
+            thread = Thread(target=free, name="file-deletion", daemon=True)
+            try:
+                thread.start()
+            except RuntimeError:  # the process may have no more threads
+                free()
+            else:
+                self._deletion = thread
+
+        # The committer may still be writing to the old file. It only starts the thread, because freeing
+        # gigabytes takes seconds, and flushes must continue.
+        committer.submit(start, ignore)
+
+    def _finish(self, backend: "Backend", error: BackendError | None) -> None:
         done = self._callbacks.pop(0)
         waiting, self._callbacks = self._callbacks, []
-        if error is None and self._committer is not None:
-            # The caller expects the old file's space to be free, so call `done` only after closing it.
-            self._old_files += 1
-            self._committer.submit(lambda: None, lambda _: self._old_file_closed(done))
-        else:
-            done(error)
+        done(error)
         for other in waiting:
             self.add(backend, other)
-
-    def _old_file_closed(self, done: Done) -> None:
-        self._old_files -= 1
-        done(None)

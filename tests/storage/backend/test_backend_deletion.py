@@ -3,6 +3,7 @@
 import errno
 import mmap
 import os
+import queue
 import sys
 import threading
 from contextlib import suppress
@@ -10,7 +11,7 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, Bucket, deletion
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import LARGE_BYTES, PIECE_BYTES, freed_in_background
 
@@ -72,6 +73,50 @@ def test_the_last_view_leaves_the_old_file_to_a_thread(backend, truncations):
     wait_for_deletions()
     assert_freed_in_pieces(truncations)
     assert threading.current_thread() not in {thread for _, thread in truncations}
+
+
+def test_flushes_continue_while_the_old_file_is_freed_but_the_next_copy_waits(backend, monkeypatch):
+    callbacks, answers, began, may_end = queue.SimpleQueue(), [], threading.Event(), threading.Event()
+
+    def run_until(condition):
+        while not condition():
+            callbacks.get(timeout=30)()
+
+    backend.close()
+    monkeypatch.setattr(deletion, "shrink_to_nothing", lambda _: (began.set(), may_end.wait()))
+    threaded = Backend.open(backend.path, call_soon=callbacks.put)
+    try:
+        old = threaded.database
+        threaded.defragment(lambda error: answers.append(("first", error)))
+        run_until(lambda: threaded.database is not old)
+        assert began.wait(30)
+        threaded.defragment(lambda error: answers.append(("second", error)))
+        threaded.put(Bucket.LEASE, b"new", b"value")
+        threaded.flush(lambda error: answers.append(("flush", error)))
+        run_until(lambda: answers)
+        assert (threaded.is_defragmenting, threaded.metrics.defragmenting) == (True, 0)
+        may_end.set()
+        run_until(lambda: not threaded.is_defragmenting)
+        assert answers == [("flush", None), ("first", None), ("second", None)]
+    finally:
+        may_end.set()
+        threaded.close()
+
+
+def test_a_process_without_further_threads_frees_the_old_file_too(backend, truncations, monkeypatch):
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    callbacks, answers = queue.SimpleQueue(), []
+    backend.close()
+    threaded = Backend.open(backend.path, call_soon=callbacks.put)
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    threaded.defragment(answers.append)
+    while not answers:
+        callbacks.get(timeout=30)()
+    threaded.close()
+    assert answers == [None]
+    assert_freed_in_pieces(truncations)
 
 
 def test_an_unfinished_copy_is_freed_in_pieces(backend, tmp_path, truncations):
