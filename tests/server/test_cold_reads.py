@@ -111,7 +111,8 @@ def test_a_fetch_ends_whatever_has_happened_to_the_file(tmp_path):
         if state == "closed":
             backend.close()
         backend._fetcher.submit(database, [b"record", b"missing", b""], 100, partial(ended.append, state))
-        loop.get(timeout=60)()
+        while state not in ended:
+            loop.get(timeout=60)()
         assert database.open_readers == 1
     assert ended == [None, "open", "replaced", "closed"]
     assert not any(thread.is_alive() for thread in backend._fetcher._threads._threads)

@@ -309,8 +309,10 @@ class Backend(Layers):
     def _make_room(self, copy: Copy | None) -> bool:
         """Free space on a full disk by deleting an expendable file. Return False if there is none.
 
-        The unfinished copy of a defragmentation is deleted first, and the spare file on the next call.
+        The old file or the unfinished copy of a defragmentation goes first, the spare file on the next call.
         """
+        if self._defragmenter.wait_for_old_file():
+            return True
         if copy is None or not copy.can_be_discarded:
             return self._spare.release()
         copy.discard(BackendFull(f"{self.path.parent}: no space for the database beside its copy"))

@@ -69,10 +69,16 @@ class Defragmenter:
     def close(self) -> None:
         """Remove the unfinished copy, or wait for the old file. The committer thread must have exited."""
         self._is_closed = True
-        if self._deletion is not None:
-            self._deletion.join()
+        self.wait_for_old_file()
         if self.copy is not None:
             self.copy.close()
+
+    def wait_for_old_file(self) -> bool:
+        """Wait until the last replaced file is freed. Return False if an earlier call has waited for it."""
+        thread, self._deletion = self._deletion, None
+        if thread is not None:
+            thread.join()
+        return thread is not None
 
     def _begin_copy(self, backend: "Backend") -> None:
         self._started_at = perf_counter()

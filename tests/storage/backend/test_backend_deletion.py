@@ -12,8 +12,10 @@ from itertools import pairwise
 import pytest
 
 from etcdpy.storage.backend import Backend, Bucket, deletion
+from etcdpy.storage.backend import backend as backend_module
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import LARGE_BYTES, PIECE_BYTES, freed_in_background
+from etcdpy.storage.backend.errors import VolumeFull
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's file leases")
 
@@ -75,6 +77,7 @@ def test_the_last_view_leaves_the_old_file_to_a_thread(backend, truncations):
     assert threading.current_thread() not in {thread for _, thread in truncations}
 
 
+@pytest.mark.patches
 def test_flushes_continue_while_the_old_file_is_freed_but_the_next_copy_waits(backend, monkeypatch):
     callbacks, answers, began, may_end = queue.SimpleQueue(), [], threading.Event(), threading.Event()
 
@@ -101,6 +104,33 @@ def test_flushes_continue_while_the_old_file_is_freed_but_the_next_copy_waits(ba
     finally:
         may_end.set()
         threaded.close()
+
+
+@pytest.mark.patches
+def test_a_flush_on_a_full_disk_waits_for_the_old_file(backend, monkeypatch):
+    callbacks, answers, is_full, is_freed = queue.SimpleQueue(), [], threading.Event(), threading.Event()
+    write = backend_module.write_batch
+
+    def write_if_freed(*arguments):
+        if not is_freed.is_set():
+            is_full.set()
+            raise VolumeFull("no space")
+        write(*arguments)
+
+    backend.close()
+    monkeypatch.setattr(deletion, "shrink_to_nothing", lambda _: (is_full.wait(30), is_freed.set()))
+    threaded = Backend.open(backend.path, call_soon=callbacks.put)
+    old = threaded.database
+    threaded.defragment(answers.append)
+    while threaded.database is old:
+        callbacks.get(timeout=30)()
+    monkeypatch.setattr(backend_module, "write_batch", write_if_freed)
+    threaded.put(Bucket.LEASE, b"new", b"value")
+    threaded.flush(answers.append)
+    while len(answers) < 2:
+        callbacks.get(timeout=30)()
+    threaded.close()
+    assert answers == [None, None]
 
 
 def test_a_process_without_further_threads_frees_the_old_file_too(backend, truncations, monkeypatch):
