@@ -1,5 +1,7 @@
 """Run a backend's defragmentations one at a time. `defragment.Copy` does the copying."""
 
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from threading import Thread
 from time import perf_counter
@@ -132,24 +134,19 @@ class Defragmenter:
             self._finish(backend, None)
             return
 
-        def free() -> None:
-            try:
-                old.retire()
-            finally:
-                committer.call_soon(lambda: self._finish(backend, None))
-
-        def start() -> None:
-            thread = Thread(target=free, name="file-deletion", daemon=True)
-            try:
-                thread.start()
-            except RuntimeError:  # the process may have no more threads
-                free()
-            else:
-                self._deletion = thread
-
         # The committer may still be writing to the old file. It only starts the thread, because freeing
         # gigabytes takes seconds, and flushes must continue.
-        committer.submit(start, ignore)
+        report = partial(committer.call_soon, partial(self._finish, backend, None))
+        committer.submit(partial(self._start_deletion, old, report), ignore)
+
+    def _start_deletion(self, old: Database, report: Callable[[], object]) -> None:
+        thread = Thread(target=_retire, args=(old, report), name="file-deletion", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # the process may have no more threads
+            _retire(old, report)
+        else:
+            self._deletion = thread
 
     def _finish(self, backend: "Backend", error: BackendError | None) -> None:
         done = self._callbacks.pop(0)
@@ -157,3 +154,10 @@ class Defragmenter:
         done(error)
         for other in waiting:
             self.add(backend, other)
+
+
+def _retire(old: Database, report: Callable[[], object]) -> None:
+    try:
+        old.retire()
+    finally:
+        report()
