@@ -52,7 +52,7 @@ def check_refused(cluster, member):
     ready = fetch(metrics, "/readyz")
     assert ready.status == 503
     assert "another history" in ready.text
-    assert "history ID mismatch" in member.log_tail()
+    eventually(lambda: "history ID mismatch" in member.log_tail())  # another thread writes the log
     own_id = parse_metrics(fetch(metrics, "/metrics").text).member_id
     other = next(one for one in cluster.running() if one is not member)
     eventually(lambda: parse_metrics(fetch(other.endpoint, "/metrics").text).foreign_peers == {own_id})
