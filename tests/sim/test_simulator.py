@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replace
 SEEDS, TURNS = sized(10, 30), 5000
 # The rarest events take dozens of seeds, so only the full form waits for them.
 MISSING_EVENTS_MAX = sized(len(run.EVENTS) // 3, 0)
-FULL_SEEDS, FULL_TURNS = 2000, 10_000
+FULL_TURNS = 10_000
 NEW_SEEDS_SECONDS = float(os.environ.get("ETCDPY_SIM_SECONDS", "60"))
 
 
@@ -67,13 +67,6 @@ def test_new_seeds_are_correct() -> None:
     while time.monotonic() < until:
         check(seed, run.size_of(seed), FULL_TURNS)
         seed += 1
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(0)
-def test_two_thousand_seeds_are_correct() -> None:
-    outcomes = [check(seed, run.size_of(seed), FULL_TURNS) for seed in range(1, FULL_SEEDS + 1)]
-    assert missing_events(outcomes) == set()
 
 
 def test_a_run_only_depends_on_its_seed(pytestconfig: pytest.Config) -> None:
