@@ -21,6 +21,7 @@ from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.machine import SimDatabases
 from etcdpy.testing.simulation.operators import HASHED_PASSWORD, PASSWORD
 from etcdpy.testing.simulation.reads import try_read
+from tests.server.test_volumes import MB, set_free
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
@@ -112,6 +113,21 @@ def test_a_repair_keeps_the_log_the_vote_and_the_id(kind: str) -> None:
     restarted = cluster.restart(follower)
     assert (raft_state(restarted), value(restarted, b"a")) == (before, b"1")
     assert restarted.node.entries(1, len(entries)) == entries
+
+
+@pytest.mark.parametrize("is_short_before", [False, True])
+def test_the_old_file_is_removed_from_a_volume_that_is_short_of_space(is_short_before: bool) -> None:
+    cluster = Cluster()
+    follower = cluster.roles[1]
+    if is_short_before:
+        set_free(follower, 500 * MB)
+    damage_record(follower, b"a")
+    cluster.await_repair()
+    cluster.run_for(1)
+    assert (follower.machine.damaged_database is None) == is_short_before
+    set_free(follower, 500 * MB)
+    cluster.run_for(1)
+    assert follower.machine.damaged_database is None
 
 
 def test_a_damaged_leader_hands_over() -> None:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.peers import PeerRequests
     from etcdpy.server.platform import Platform
+    from etcdpy.server.space.volumes import VolumeMonitor
 
 POLL_INTERVAL_S = 0.5
 # How long a received database waits for this member's log to reach it.
@@ -46,14 +47,17 @@ class Repair:
     install: Callable[[Snapshot], None]
     resume: Callable[[], None]
 
-    def __init__(self, member: Member, calls: PeerRequests, platform: Platform, wal_dir: Path) -> None:
+    def __init__(
+        self, member: Member, calls: PeerRequests, volumes: VolumeMonitor, platform: Platform, wal_dir: Path
+    ) -> None:
         self._member = member
         self._calls = calls
+        self._volumes = volumes
         self._databases = platform.databases
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
         self.obstacle = ""
-        self.is_pulling = self._is_polling = self._was_short_of_disk = False
+        self.is_pulling = self._is_polling = False
         self.received: Snapshot | None = None
         self._source = 0
         self._failed_sources: list[int] = []  # the latest is last
@@ -70,9 +74,8 @@ class Repair:
     def tick(self, now: float) -> None:
         """Take the next step of a repair. Called once per heartbeat interval."""
         member = self._member
-        if member.is_short_of_disk and not self._was_short_of_disk:
+        if self._volumes.writable_bytes is not None:  # space is short
             self._databases.drop_damaged()
-        self._was_short_of_disk = member.is_short_of_disk
         if not member.state.damage.is_found:
             self.obstacle, self._wanted = "", None
             self._stop_pulling()
