@@ -149,7 +149,6 @@ groups:
         Member {{ $labels.server_id }} of {{ $labels.job }} has raised the alarm {{ $labels.alarm_type }}.
         The cluster refuses writes. Remove the cause, then run `etcdctl alarm disarm`.
 
-  # Only members with --backup-url have these metrics.
   - alert: EtcdDatabaseDamaged
     expr: etcdpy_db_damaged > 0
     for: 5m
@@ -182,6 +181,7 @@ groups:
       description: >-
         {{ $labels.instance }} has not finished checking its database for {{ $value | humanizeDuration }}.
 
+  # Only members with --backup-url have these metrics.
   - alert: EtcdBackupLags
     expr: min by (job) (etcdpy_backup_unarchived_age_seconds) > 60
     for: 2m

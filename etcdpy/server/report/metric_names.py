@@ -125,9 +125,7 @@ GAUGES = {
     ),
     "etcdpy_volume_available_bytes": "Free space on the volume of the database or of the log.",
     "etcdpy_volume_size_bytes": "Size of the volume of the database or of the log.",
-    "etcdpy_volume_writable_bytes": (
-        "Bytes of requests that still fit on the volumes; absent while over 1 GiB is free."
-    ),
+    "etcdpy_volume_writable_bytes": "Bytes of requests that fit on the volumes; absent if space is ample.",
     "etcdpy_backup_protection_lost": "1 for each backup flag that was dropped or is empty.",
     "etcdpy_backup_archived_index": "Index up to which all changes are known to be archived.",
     "etcdpy_backup_archived_revision": "Newest revision that is known to be archived.",

@@ -4,8 +4,8 @@ A snapshot reads records from the live database, so compactions pause while it i
 history is removed and the database grows. To limit the growth, a new snapshot may have to wait for the
 compaction, and an open snapshot is aborted if it is idle or if space runs out.
 
-A snapshot uses no other disk space. While no compaction is pending, snapshots are therefore never aborted,
-however full the database or the volume is.
+A snapshot uses no other disk space. While no compaction is pending, a full database or volume therefore
+aborts none.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ _HEADER_BYTES: Final = 16
 _NODE_BYTES: Final = 10
 # Number of rows sampled to estimate the size of a bucket's changes.
 _SAMPLE_ROWS: Final = 2048
-# Buckets that are written in random key order.
 # A row of SUMS, with its node.
 _SUM_BYTES: Final = 32
+# Buckets that are written in random key order.
 _SCATTERED: Final = (Bucket.INDEX, Bucket.ATTACHMENTS, Bucket.LEASE)
 
 
