@@ -3,16 +3,18 @@
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from threading import Thread
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.storage.backend.committer import Committer, Done, ignore
 from etcdpy.storage.backend.defragment import Copy
+from etcdpy.storage.backend.deletion import start_deletion
 from etcdpy.storage.backend.environment import Database, remove_file
 from etcdpy.storage.backend.errors import BackendError
 
 if TYPE_CHECKING:
+    from threading import Thread
+
     from etcdpy.storage.backend.backend import Backend
 
 # Minimum free space that a defragmentation leaves on the volume.
@@ -140,13 +142,7 @@ class Defragmenter:
         committer.submit(partial(self._start_deletion, old, report), ignore)
 
     def _start_deletion(self, old: Database, report: Callable[[], object]) -> None:
-        thread = Thread(target=_retire, args=(old, report), name="file-deletion", daemon=True)
-        try:
-            thread.start()
-        except RuntimeError:  # the process may have no more threads
-            _retire(old, report)
-        else:
-            self._deletion = thread
+        self._deletion = start_deletion(partial(_retire, old, report))
 
     def _finish(self, backend: "Backend", error: BackendError | None) -> None:
         done = self._callbacks.pop(0)

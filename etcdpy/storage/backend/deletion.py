@@ -15,8 +15,9 @@ import fcntl
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from threading import Thread
 from typing import Final
@@ -49,6 +50,17 @@ def close_deleted(descriptor: int) -> None:
     os.close(descriptor)
 
 
+def start_deletion(delete: Callable[[], None]) -> Thread | None:
+    """Run `delete` in a new thread, and return that. If the process can start none, run it now."""
+    thread = Thread(target=delete, name="file-deletion", daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:
+        delete()
+        return None
+    return thread
+
+
 @contextmanager
 def freed_in_background(path: Path) -> Iterator[None]:
     """Let a thread free the large file that the block deletes or replaces at `path`."""
@@ -62,8 +74,7 @@ def freed_in_background(path: Path) -> Iterator[None]:
         is_deleted = True
     finally:
         if descriptor >= 0:
-            close = close_deleted if is_deleted else os.close
-            Thread(target=close, args=(descriptor,), name="file-deletion", daemon=True).start()
+            start_deletion(partial(close_deleted if is_deleted else os.close, descriptor))
 
 
 def _check_sole_user(descriptor: int) -> None:

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from threading import Lock, Thread
+from threading import Lock
 from typing import Any, Final
 
 import lmdb
@@ -20,7 +20,7 @@ from etcdpy.foundation.fsync import NO_ROOM, sync_path
 from etcdpy.storage.backend.address_space import fit_map
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TABLE_NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of
-from etcdpy.storage.backend.deletion import close_deleted, has_links, is_large
+from etcdpy.storage.backend.deletion import close_deleted, has_links, is_large, start_deletion
 from etcdpy.storage.backend.errors import (
     BackendClosed,
     BackendCorrupt,
@@ -244,7 +244,7 @@ class Database:
                 return
             is_slow = is_large(self.descriptor)
         if is_slow:  # the caller may be the event loop
-            Thread(target=self.close, name="file-deletion", daemon=True).start()
+            start_deletion(self.close)
         else:
             self.close()
 

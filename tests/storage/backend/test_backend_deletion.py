@@ -133,10 +133,26 @@ def test_a_flush_on_a_full_disk_waits_for_the_old_file(backend, monkeypatch):
     assert answers == [None, None]
 
 
-def test_a_process_without_further_threads_frees_the_old_file_too(backend, truncations, monkeypatch):
-    def refuse(_thread):
-        raise RuntimeError("can't start new thread")
+def refuse(_thread):
+    raise RuntimeError("can't start new thread")
 
+
+def test_the_last_view_frees_the_old_file_if_no_thread_can(backend, truncations, monkeypatch):
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    with backend.view():
+        defragment(backend)
+    assert_freed_in_pieces(truncations)
+
+
+def test_a_deleted_file_is_freed_at_once_if_no_thread_can(backend, truncations, monkeypatch):
+    backend.close()
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    with freed_in_background(backend.path):
+        backend.path.unlink()
+    assert_freed_in_pieces(truncations)
+
+
+def test_a_process_without_further_threads_frees_the_old_file_too(backend, truncations, monkeypatch):
     callbacks, answers = queue.SimpleQueue(), []
     backend.close()
     threaded = Backend.open(backend.path, call_soon=callbacks.put)
