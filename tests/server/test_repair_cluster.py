@@ -12,6 +12,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
 from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.errors import Damaged
+from etcdpy.server.repair.repair import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth import InvalidAuthToken
@@ -123,11 +124,34 @@ def test_the_old_file_is_removed_from_a_volume_that_is_short_of_space(is_short_b
         set_free(follower, 500 * MB)
     damage_record(follower, b"a")
     cluster.await_repair()
-    cluster.run_for(1)
+    cluster.run_for(2)
     assert (follower.machine.damaged_database is None) == is_short_before
     set_free(follower, 500 * MB)
-    cluster.run_for(1)
+    cluster.run_for(2)
     assert follower.machine.damaged_database is None
+
+
+@pytest.mark.parametrize(
+    ("data_free", "wal_free", "is_halted", "is_kept"),
+    [
+        pytest.param(MB, None, True, False, id="halted"),
+        pytest.param(FREE_BYTES_MIN + 1, None, False, False, id="no room for a copy"),
+        pytest.param(2 * FREE_BYTES_MIN, 500 * MB, False, True, id="only the log's volume is short"),
+    ],
+)
+def test_the_free_space_of_its_own_volume_decides_on_the_old_file(data_free, wal_free, is_halted, is_kept):
+    cluster = Cluster()
+    follower = cluster.roles[1]
+    damage_record(follower, b"a")
+    cluster.await_repair()
+    if is_halted:
+        cluster.disconnect(follower, *cluster.others(follower))
+        halt(follower)
+    cluster.run_for(2)
+    assert follower.machine.damaged_database is not None
+    set_free(follower, data_free, wal_free)
+    cluster.run_for(2)
+    assert (follower.machine.damaged_database is not None) == is_kept
 
 
 def test_a_damaged_leader_hands_over() -> None:

@@ -74,7 +74,8 @@ class BackgroundTasks:
             member.state.hub, scheduler, member.clock, timer, member.metrics.watching
         )
         self.catch_up = CatchUp(member.node, storage, scheduler, member.wakeup.wake, member.log)
-        self.repair = Repair(member, peers.calls, self.space.volumes, platform, layout(member.config).wal_dir)
+        where = layout(member.config)
+        self.repair = Repair(member, peers.calls, platform, where.snap_dir, where.wal_dir)
         self._leases = LeaseExpiry(member, timer)
         self._versions = VersionMonitor(member, peers.calls)
         self._snapshots = RaftSnapshots(

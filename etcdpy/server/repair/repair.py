@@ -22,9 +22,11 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.peers import PeerRequests
     from etcdpy.server.platform import Platform
-    from etcdpy.server.space.volumes import VolumeMonitor
 
 POLL_INTERVAL_S = 0.5
+SPACE_CHECK_S = 1.0
+# The old file is kept while this much is free besides the room for a copy of the database.
+FREE_BYTES_MIN = 1 << 30
 # How long a received database waits for this member's log to reach it.
 LOG_WAIT_S = 30.0
 # How long clients are sent away while the only healthy members are behind. Usually they catch up at once.
@@ -48,11 +50,11 @@ class Repair:
     resume: Callable[[], None]
 
     def __init__(
-        self, member: Member, calls: PeerRequests, volumes: VolumeMonitor, platform: Platform, wal_dir: Path
+        self, member: Member, calls: PeerRequests, platform: Platform, snap_dir: Path, wal_dir: Path
     ) -> None:
         self._member = member
         self._calls = calls
-        self._volumes = volumes
+        self._measure_volume = partial(platform.volume_of, snap_dir)
         self._databases = platform.databases
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
@@ -64,7 +66,7 @@ class Repair:
         # The index that a source must have applied, and since when. It does not follow each applied entry,
         # because then all other members would seem to be behind.
         self._wanted: tuple[float, int] | None = None
-        self._poll_at = self._received_at = 0.0
+        self._poll_at = self._received_at = self._space_check_at = 0.0
 
     @property
     def repairs(self) -> int:
@@ -74,8 +76,9 @@ class Repair:
     def tick(self, now: float) -> None:
         """Take the next step of a repair. Called once per heartbeat interval."""
         member = self._member
-        if self._volumes.writable_bytes is not None:  # space is short
-            self._databases.drop_damaged()
+        if now >= self._space_check_at:
+            self._space_check_at = now + SPACE_CHECK_S
+            self._maybe_drop_old_file()
         if not member.state.damage.is_found:
             self.obstacle, self._wanted = "", None
             self._stop_pulling()
@@ -90,6 +93,16 @@ class Repair:
                 # Otherwise a restarted member would use a damaged index until a pass finds the damage again.
                 self._databases.check_at_next_start(member.state.damage.findings[0].reason)
             self._calls.fetch_health(self._wanted[1], self._polled)
+
+    def _maybe_drop_old_file(self) -> None:
+        """Remove the file that the last repair kept, before writes or a copy of the database need its space.
+
+        `VolumeMonitor` cannot tell, because it rests while the member is halted.
+        """
+        backend, volume = self._member.state.backend, self._measure_volume()
+        is_short = volume is not None and volume.available_bytes < backend.size_bytes + FREE_BYTES_MIN
+        if is_short or backend.lack_of_room is not None:
+            self._databases.drop_damaged()
 
     def _polled(self, reports: Mapping[int, Health | None]) -> None:
         member, damage = self._member, self._member.state.damage

@@ -111,6 +111,7 @@ class DatabaseFiles:
         path = self.path.with_name(DAMAGED_NAME)
         with suppress(OSError), freed_in_background(path):
             path.unlink()
+            self._log.info("removed the damaged database file", path=str(path))
 
     def install(self, index: int) -> None:
         with freed_in_background(self.path):
