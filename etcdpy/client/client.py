@@ -138,7 +138,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
-            lease: use this existing lease instead of granting one per item. This saves two writes per item.
+            lease: use this existing lease instead of granting one per item. This saves a write per item.
             retry_delay: seconds before an item is redelivered after this worker returns it to the queue. The
                 delay doubles with each delivery, up to an hour or `retry_delay`, whichever is longer.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
@@ -235,7 +235,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
-            lease: use this existing lease instead of granting one per item. This saves two writes per item.
+            lease: use this existing lease instead of granting one per item. This saves a write per item.
             retry_delay: seconds before an item is redelivered after this worker returns it to the queue. The
                 delay doubles with each delivery, up to an hour or `retry_delay`, whichever is longer.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only

@@ -150,6 +150,22 @@ def test_waiting_workers_are_served_in_order(client, queue):
         assert [one.result().value for one in waiting] == [b"a", b"b", b"c"]
 
 
+def test_later_holder_has_the_higher_revision_although_it_has_waited_longer(client, queue, either_server):
+    revisions = []
+
+    def overtake(send):
+        with either_server.client() as other:
+            item = other.queue("q", ttl=TTL_S).get(0)
+            revisions.append(item.revision)
+            item.release()
+        return send()
+
+    queue.put("a")
+    intercept(client, b"/owner", overtake)
+    with queue.get(TIMEOUT_S) as item:
+        assert item.revision > revisions[0]
+
+
 def test_idle_worker_watches_instead_of_polling(client, queue, monkeypatch):
     watch = client._watch
 

@@ -72,6 +72,11 @@ class BaseQueueItem(UniqueEntry):
         """The key that stores the item."""
         return self._keys.items + self.id.encode()
 
+    @property
+    def revision(self) -> int:
+        """The revision at which this worker took the item. Its later holders have higher revisions."""
+        return self._turn_revision
+
     @sync_or_async
     async def done(
         self,
