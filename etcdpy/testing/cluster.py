@@ -238,9 +238,10 @@ class Cluster:
         deadline = time.monotonic() + LEADER_SECONDS_MAX
         while time.monotonic() < deadline:
             # Pick the highest term: a deposed leader may still report itself as leader in an older term.
-            terms = {_term_led(member): member for member in self.members if member.is_running}
-            if newest := max(terms, default=0):
-                return terms[newest]
+            running = [member for member in self.members if member.is_running]
+            terms = [_term_led(member) for member in running]
+            if (newest := max(terms, default=0)) and terms.count(newest) == 1:
+                return running[terms.index(newest)]
             time.sleep(LOOK_SECONDS)
         raise NoLeaderFound("\n".join(f"{one.name}:\n{one.log_tail(5)}" for one in self.members))
 
@@ -289,15 +290,29 @@ class Cluster:
 
 
 def _term_led(member: ClusterMember) -> int:
-    """Return the member's term, or 0 if the member is not the leader or does not respond."""
+    """Return the member's term, or 0 if the member is not the leader or does not respond.
+
+    With authentication, Status needs a token. The metrics do not, but lack the term, so a leader has 1.
+    """
     request = urllib.request.Request(f"{member.url}/v3/maintenance/status", data=b"{}", method="POST")
     try:
         with _HTTP.open(request, timeout=1) as response:
             status = json.load(response)
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
+        return int(_reports_leadership(member))
     except (urllib.error.URLError, OSError):
         return 0
     header = status["header"]
     return int(header["raft_term"]) if status.get("leader", "0") == header["member_id"] else 0
+
+
+def _reports_leadership(member: ClusterMember) -> bool:
+    try:
+        with _HTTP.open(f"{member.url}/metrics", timeout=1) as response:
+            return b"\netcd_server_is_leader 1\n" in response.read()
+    except OSError:
+        return False
 
 
 def _environment() -> dict[str, str]:

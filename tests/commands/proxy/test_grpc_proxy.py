@@ -314,7 +314,14 @@ def test_proxies_of_both_kinds_list_each_other(
         eventually(lambda: [m.client_urls for m in one.member_list()] == [[left.endpoint]])
 
 
-def test_health_and_metrics(server: Server, proxy: GrpcProxy) -> None:
+@pytest.mark.parametrize("has_auth", [False, True])
+def test_health_and_metrics(server: Server, proxy: GrpcProxy, has_auth: bool) -> None:
+    if has_auth:
+        with EtcdClient(server.endpoint) as client:
+            client.user_add("root", "pw")
+            client.role_add("root")
+            client.user_grant_role("root", "root")
+            client.auth_enable()
     assert fetch(proxy.endpoint, "/metrics").text.startswith("# HELP etcd_")
     for path in ("/health", "/proxy/health"):
         assert fetch(proxy.endpoint, path).text == '{"health":"true","reason":""}'

@@ -6,7 +6,7 @@ import random
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.http.health import health_response
-from etcdpy.client.errors import EtcdError, PermissionDenied
+from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied
 from etcdpy.foundation.metrics import Family
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import allow_method, error_response
@@ -39,10 +39,8 @@ async def read_problem(client: AsyncClient) -> str:
     """Try a read from the cluster. Return the failure reason, or an empty string on success."""
     try:
         await client.within(TIMEOUT_S).get(KEY)
-    except PermissionDenied:
-        pass
     except EtcdError as error:
-        return f"GET ERROR:{error}"
+        return "" if _is_refusal(error) else f"GET ERROR:{error}"
     return ""
 
 
@@ -54,10 +52,13 @@ async def proxy_problem(client: AsyncClient) -> str:
     try:
         async with client.within(WATCH_TIMEOUT_S).watch(KEY):
             return ""
-    except PermissionDenied:
-        return ""
-    except EtcdError:
-        return "WATCH TIMEOUT"
+    except EtcdError as error:
+        return "" if _is_refusal(error) else "WATCH TIMEOUT"
+
+
+def _is_refusal(error: EtcdError) -> bool:
+    """Whether only the proxy's lack of a user was in the way. A member checks that after the quorum."""
+    return isinstance(error, PermissionDenied) or TEXT_USER_EMPTY in error.text
 
 
 def member_page(client: AsyncClient, http: HttpClient, path: str, *, is_secure: bool) -> Handler:
