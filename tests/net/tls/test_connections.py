@@ -5,6 +5,7 @@ import errno
 import gc
 import http.client
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -52,8 +53,20 @@ def shared_server(candidate, tmp_path_factory):
 
 @pytest.fixture
 def server(shared_server):
-    issue(names=(table.LOOPBACK, table.x509.DNSName("localhost"))).write(shared_server.directory / "pki")
+    renew(shared_server, issue(names=(table.LOOPBACK, table.x509.DNSName("localhost"))))
     return shared_server
+
+
+def renew(server, case):
+    case.write(server.directory / "pki")
+    await_certificate(server)
+
+
+def await_certificate(server):
+    """Wait until the server presents its file. On a busy machine, a handshake may still get the old one."""
+    wanted = read_certificates(server.directory / "pki" / "cert.pem")[0].data
+    address = ("127.0.0.1", server.client_port)
+    eventually(lambda: ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(address)) == wanted)
 
 
 @pytest.fixture
@@ -136,7 +149,7 @@ def test_a_renewal_interrupts_no_stream_and_waits_for_both_files(server, tmp_pat
 
 @both_clients
 def test_a_client_reaches_a_server_that_grpcio_refuses(server, tmp_path, blocking, kind):
-    issue(key=table.key("ed25519")).write(server.directory / "pki")
+    renew(server, issue(key=table.key("ed25519")))
     client = kind(server.endpoint, tls=tls_of(issue(), tmp_path))
     value = bytes(range(256)) * 4000
     blocking(client.put("large", value))
@@ -147,7 +160,7 @@ def test_a_client_reaches_a_server_that_grpcio_refuses(server, tmp_path, blockin
 
 
 def test_the_tunnel_trusts_the_file_that_replaces_the_authorities_of_grpcio(server, tmp_path, monkeypatch):
-    issue(key=table.key("ed25519")).write(server.directory / "pki")
+    renew(server, issue(key=table.key("ed25519")))
     cert, key, ca = issue().write(tmp_path)
     routes = Routes(Settings(tls=Tls(cert=cert, key=key), dial_timeout=30))
     other, endpoint = table.case().write(tmp_path / "other")[2], Endpoint.parse(server.endpoint)
@@ -162,7 +175,7 @@ def test_the_tunnel_trusts_the_file_that_replaces_the_authorities_of_grpcio(serv
 
 
 def test_a_stream_may_be_the_first_call(server, tmp_path):
-    issue(key=table.key("ed25519")).write(server.directory / "pki")
+    renew(server, issue(key=table.key("ed25519")))
     tls = tls_of(issue(), tmp_path)
     with Client(server.endpoint, tls=tls) as client:
         assert next(iter(client.snapshot()))
@@ -172,7 +185,7 @@ def test_a_stream_may_be_the_first_call(server, tmp_path):
 
 
 def test_the_tunnel_accepts_nothing_that_etcd_refuses(server, tmp_path):
-    issue(key=table.key("ed25519"), serial=-1).write(server.directory / "pki")
+    renew(server, issue(key=table.key("ed25519"), serial=-1))
     with Client(server.endpoint, tls=tls_of(issue(), tmp_path), timeout=0.1) as client:
 
         def refusal():
@@ -194,6 +207,7 @@ def test_the_tunnel_verifies_the_server_and_says_why_it_fails(server, tmp_path):
     table.case(key=table.key("ed25519")).write(tmp_path)
     for name in ("cert.pem", "key.pem"):
         (tmp_path / name).replace(server.directory / "pki" / name)
+    await_certificate(server)
     with pytest.raises(OSError, match="signed by an unknown authority"):
         open_tunnel(server, issue())
 
