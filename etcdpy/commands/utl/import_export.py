@@ -28,7 +28,7 @@ from etcdpy.commands.utl.database import (
     write_database,
 )
 from etcdpy.commands.utl.lock import lock_data_directory
-from etcdpy.commands.utl.output import log_info
+from etcdpy.commands.utl.output import log_info, log_warning
 from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
 from etcdpy.foundation.fsync import sync_file
 from etcdpy.proto.version import ETCD_VERSION
@@ -56,6 +56,9 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.v2_format import ClusterState
     from etcdpy.storage.backend import Reader
 
+# Older members panic when they apply the entries in which etcdpy publishes versions and attributes.
+OLDEST_PEER = Version(3, 5)
+
 
 def import_member(arguments: Sequence[str], options: Options) -> None:
     """Convert the data directory of a stopped etcd member into a new etcdpy data directory."""
@@ -71,6 +74,7 @@ def import_member(arguments: Sequence[str], options: Options) -> None:
             with create_data_directory(target) as staging:
                 write_database(read_contents(reader), staging.backend, position, members, v2_rows=v2_rows)
                 _write_log(staging, member, position, members, dump_store(members))
+    _warn_about_old_peers(members, members.version)
     log_info("imported member", **_log_fields(member, position, target))
 
 
@@ -102,7 +106,16 @@ def _export(
             with file_progress("Writing the database", staging.backend, backend.live_bytes):
                 _write_bbolt_database(staging, view, members)
             _write_log(staging, member, position, members, _v2_dump(backend, members, target_version))
+    _warn_about_old_peers(members, target_version)
     return position
+
+
+def _warn_about_old_peers(members: ClusterState, version: Version | None) -> None:
+    if version is not None and version < OLDEST_PEER and len(members.members) > 1:
+        log_warning(
+            f"etcd {version.short} crashes in a cluster with etcdpy; "
+            "stop and convert all members before you start one"
+        )
 
 
 def _read_options(verb: str, arguments: Sequence[str], options: Options) -> tuple[Layout, Layout]:
