@@ -1,7 +1,7 @@
 """Entry point of the container image: runs `etcdpy`, accepting the conventions of other etcd images.
 
     ETCD_ROOT_PASSWORD, ETCD_ROOT_PASSWORD_FILE
-        the root password; a new cluster starts with authentication enabled
+        the root password; a cluster without users starts with authentication enabled
     ALLOW_NONE_AUTHENTICATION
         if `no`, refuse to start without a root password, because everyone would have full access
     BITNAMI_DEBUG

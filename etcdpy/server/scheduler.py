@@ -126,7 +126,7 @@ class Scheduler:
     Attributes:
         kinds: all kinds of work.
         guard: wraps each step of a job. The member sets it so that an exception in a job stops the member. An
-            exception in an RPC's step only fails that RPC.
+            exception in an RPC's step goes to the event loop's handler.
     """
 
     def __init__(

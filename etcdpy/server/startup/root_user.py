@@ -1,4 +1,4 @@
-"""Creates the root user of a new cluster, with the password given at startup, and enables auth.
+"""Creates the root user of a cluster without users, with the password given at startup, and enables auth.
 
 This happens before the client port opens, so the cluster is never reachable without authentication. Every
 founding member runs the setup, and it is not an error if another member has already done a step. An
