@@ -69,6 +69,9 @@ def test_release_changes_the_directory_in_between(release: Path, tmp_path: Path)
 
     def allow_downgrade() -> None:
         if release.name == OF_ETCD_3_6:
+            # The release may have stopped before it ended the last downgrade.
+            cluster.attempt(pb.DowngradeRequest(action="CANCEL"))
+            cluster.wait(lambda: cluster.versions() == ["3.7.0"])
             cluster.attempt(pb.DowngradeRequest(action="ENABLE", version="3.6"))
             cluster.wait(lambda: cluster.versions() == ["3.6.0"])
             cluster.settle()
