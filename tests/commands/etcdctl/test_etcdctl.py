@@ -400,9 +400,9 @@ def test_lease_timetolive_lists_the_keys(either_server: Server, version: str) ->
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_check_perf_passes(either_server: Server) -> None:
+def test_check_perf_passes(candidate: Kind, tmp_path: Path) -> None:
     """etcdctl measures throughput and latency for a minute."""
-    session = Session(etcdctl_programs()["3.5"], either_server)
-    output = session.play(Run("check perf --load=s", seconds_max=150))
+    with Server(candidate, tmp_path) as server:
+        output = Session(etcdctl_programs()["3.5"], server).play(Run("check perf --load=s", seconds_max=150))
     assert "FAIL" not in output
     assert "PASS\n" in output
