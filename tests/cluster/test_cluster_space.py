@@ -68,6 +68,10 @@ def test_writes_work_within_a_minute_after_a_compaction(candidate: Kind, tmp_pat
         while not isinstance(client.outcome(put), Refusal):
             pass
         eventually(lambda: client.call(pb.AlarmRequest()).alarms)
+        # A member that compacts its last writes before it has flushed them may need no defragmentation.
+        for member in cluster.members:
+            with Client(member.endpoint) as one:
+                eventually(lambda one=one: one.call(pb.StatusRequest()).dbSize > 0.9 * QUOTA)
         client.call(pb.CompactionRequest(revision=client.revision()))
         eventually(lambda: not isinstance(client.outcome(pb.PutRequest(key=b"key")), Refusal), 60)
         assert actions(cluster, "defragment") == [1, 1, 1]
