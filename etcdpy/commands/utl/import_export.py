@@ -43,7 +43,7 @@ from etcdpy.server.snapshots import (
 from etcdpy.state.cluster.member import encode_member
 from etcdpy.state.cluster.membership import CLUSTER_VERSION_KEY, DOWNGRADE_KEY, Membership
 from etcdpy.state.cluster.v2_format import dump_store
-from etcdpy.state.cluster.version import BadVersion, Version
+from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, BadVersion, Version
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket, explained
 
@@ -111,7 +111,8 @@ def _export(
 
 
 def _warn_about_old_peers(members: ClusterState, version: Version | None) -> None:
-    if version is not None and version < OLDEST_PEER and len(members.members) > 1:
+    # The minimum version only means that some member has not reported its own yet.
+    if version is not None and MIN_CLUSTER_VERSION < version < OLDEST_PEER and len(members.members) > 1:
         log_warning(
             f"etcd {version.short} crashes in a cluster with etcdpy; "
             "stop and convert all members before you start one"

@@ -12,9 +12,9 @@ pytestmark = pytest.mark.cluster
 def test_a_conversion_warns_about_peers_of_etcd_3_4(utl, tmp_path, size):
     with Cluster(tmp_path / "cluster", size=size) as cluster:
         member = cluster.members[0]
-        eventually(lambda: "enabled capabilities for version" in member.log_path.read_text())
+        eventually(lambda: 'for version","cluster-version":"3.7"' in member.log_path.read_text())
         cluster.stop_member(member)
-    for version in ("3.4", "3.5"):
+    for version in ("3.0", "3.4", "3.5"):
         source, target = f"--from={cluster.directory / member.name}", tmp_path / version
         exported = utl.run("export", source, f"--data-dir={target}", f"--target-version={version}")
         imported = utl.run("import", f"--from={target}", f"--data-dir={target}-back")
