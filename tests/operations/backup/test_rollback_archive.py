@@ -182,3 +182,32 @@ def test_the_timeline_of_the_cluster_is_chosen(start, candidate, tmp_path):
     scene.text(then, f"--from-backup={url}", f"--timeline={first.id}", "--yes", code=1)
     assert scene.json(then, f"--from-backup={url}", "--yes")["timeline"] == second.id
     assert scene.keys == {"a": "second"}
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_writes_during_the_replay_are_left_alone(start, candidate, tmp_path, monkeypatch, is_compacted):
+    url = (tmp_path / "archive").as_uri()
+    scene = start(Server(candidate, tmp_path, (*QUICK, OFTEN, f"--backup-url={url}")))
+    wait_until_archived(url, 1)
+    good = scene.put(early="good", changed="good", deleted="good", reverted="good", kept="good")
+    wait_until_archived(url, scene.put(changed="bad", reverted="bad"))
+    replayed = archive._replayed
+
+    def write_and_replay(timeline, moment):
+        if moment.revision == good:
+            early = scene.put(early="theirs")
+            scene.put(changed="theirs", deleted=None, created="theirs")
+            if is_compacted:
+                scene.client.compact(early)
+        return replayed(timeline, moment)
+
+    monkeypatch.setattr(archive, "_replayed", write_and_replay)
+    scene.text(good, f"--from-backup={url}", "--yes")
+    assert ("are reverted too" in scene.errors) == is_compacted
+    assert scene.keys == {
+        "early": "good" if is_compacted else "theirs",
+        "changed": "theirs",
+        "created": "theirs",
+        "reverted": "good",
+        "kept": "good",
+    }

@@ -56,8 +56,9 @@ def _open_client(options: Options) -> CommandClient:
 
 
 def _run(history: History, plan: Plan, options: Options) -> None:
+    began = history.header().revision  # clients keep writing while an archive is replayed
     with _open_target(history, options) as (target, old_pairs):
-        baseline = _find_baseline(history, target, options)
+        baseline = _find_baseline(history, target, began, options)
         with Progress("Comparing", in_bytes=False):
             for key, then, now in side_by_side(old_pairs, history.pairs(baseline)):
                 plan.add(key, then, now)
@@ -98,9 +99,18 @@ def _open_target(history: History, options: Options) -> Iterator[tuple[Target, I
         ) from None
 
 
-def _find_baseline(history: History, target: Target, options: Options) -> int:
+def _find_baseline(history: History, target: Target, began: int, options: Options) -> int:
+    """Return the revision after which written keys are left alone."""
     if "unchanged-since" not in options.given:
-        return history.header().revision
+        baseline = max(began, target.revision)
+        # Only a warning, because an error would recur if each replay outlasts the retention.
+        if "from-backup" in options.given and not history.has(baseline):
+            baseline = history.oldest_revision()
+            sys.stderr.write(
+                f"Warning: the cluster has compacted revision {began}, at which this command began. "
+                f"Writes up to revision {baseline} are reverted too.\n"
+            )
+        return baseline
     baseline = options.number("unchanged-since")
     _check_past(history, "unchanged-since", baseline)
     if baseline < target.revision:
