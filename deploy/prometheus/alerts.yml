@@ -15,14 +15,16 @@ groups:
         The cluster stops if half of its members or more are down.
 
   - alert: EtcdQuorumLost
-    expr: sum by (job) (up{job=~".*etcd.*"}) <= count by (job) (up{job=~".*etcd.*"}) / 2
+    # Learners do not count. One that has been down for a day is taken for a voter.
+    expr: >-
+      avg by (job) (up{job=~".*etcd.*"} unless on (job, instance) last_over_time(etcd_server_is_learner[1d]) == 1) <= 0.5
     for: 1m
     labels:
       severity: critical
     annotations:
       runbook_url: docs/operate/alerts.md#etcdquorumlost
       description: >-
-        {{ $labels.job }} has only {{ $value }} running members, which is no majority.
+        Only {{ $value | humanizePercentage }} of the voters of {{ $labels.job }} are running.
         Writes and linearizable reads fail. Start the other members.
 
   - alert: EtcdNoLeader

@@ -118,3 +118,24 @@ tests:
     - {labels: '{alertname="EtcdSlowFsync"}', value: 1}
     - {labels: '{alertname="EtcdSlowPeer"}', value: 1}
     - {labels: '{alertname="EtcdVolumeFillsUp"}', value: 2}
+
+- name: only voters count for the quorum
+  interval: 1m
+  input_series:
+  # One of two voters and a learner are running.
+  - {series: 'up{job="etcd-lost", instance="a"}', values: 1x60}
+  - {series: 'up{job="etcd-lost", instance="b"}', values: 0x60}
+  - {series: 'up{job="etcd-lost", instance="c"}', values: 1x60}
+  - {series: 'etcd_server_is_learner{job="etcd-lost", instance="c"}', values: 1x60}
+  # Two of three voters are running, one of which was a learner. Another learner is down.
+  - {series: 'up{job="etcd-kept", instance="a"}', values: 1x60}
+  - {series: 'up{job="etcd-kept", instance="b"}', values: 0x60}
+  - {series: 'up{job="etcd-kept", instance="c"}', values: 1x60}
+  - {series: 'etcd_server_is_learner{job="etcd-kept", instance="c"}', values: 1x10 0x50}
+  - {series: 'up{job="etcd-kept", instance="d"}', values: 1x10 0x50}
+  - {series: 'etcd_server_is_learner{job="etcd-kept", instance="d"}', values: 1x10 stale}
+  promql_expr_test:
+  - expr: count by (job) (ALERTS{alertname="EtcdQuorumLost", alertstate="firing"})
+    eval_time: 60m
+    exp_samples:
+    - {labels: '{job="etcd-lost"}', value: 1}
