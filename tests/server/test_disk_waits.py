@@ -4,12 +4,14 @@ import os
 import resource
 import sys
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageRequest
 from etcdpy.raft.messages import Entry
+from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot
 from etcdpy.server.space.quota_compaction import HistorySearch
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.state.mvcc.usage_scan import UsageScan
@@ -21,8 +23,8 @@ from tests.server.three_members import ThreeMembers
 from tests.state.mvcc_watch.conftest import RecordingSink
 
 KEYS = [b"%03d" % number for number in range(240)]
-# On the slow disk, a step ends after twelve lookups.
-STEPS_MIN = len(KEYS) // 16
+# On the slow disk, a step ends after three lookups.
+STEPS_MIN = len(KEYS) // 5
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
@@ -94,8 +96,36 @@ def test_lists(state, slow_disk, fields):
 
 def test_scans_of_records(state, slow_disk):
     rows, position = state.backend.page(Bucket.KEY, b"", None, 1024)
-    assert 0 < len(rows) < 16
+    assert 0 < len(rows) <= 3
     assert len(state.backend.page(Bucket.KEY, position, None, 1024)[0]) == len(rows)
+
+
+@pytest.mark.parametrize("counter", ["ru_majflt", "ru_inblock"])
+@pytest.mark.parametrize("cached", range(10))
+def test_a_step_ends_within_five_slow_lookups(monkeypatch, counter, cached):
+    usage = SimpleNamespace(ru_majflt=0, ru_inblock=0)
+    monkeypatch.setattr(resource, "getrusage", lambda _: usage)
+    monkeypatch.setattr(disk_wait, "perf_counter", lambda: 0.1 * getattr(usage, counter))
+    wait = disk_wait.DiskWait()
+    assert not any(wait.is_long() for _ in range(cached))
+    for reads in range(1, 6):
+        setattr(usage, counter, reads)
+        is_long = wait.is_long()
+    assert is_long
+
+
+def test_snapshots(state, request):
+    def read():
+        snapshot = OpenSnapshot(state.store, float, None, is_for_followers=False)
+        return len(list(snapshot.prepare(CopiedRows()))), list(snapshot.pieces())
+
+    write(state, b"fills the leaves" * 100)
+    steps, pieces = read()
+    request.getfixturevalue("slow_disk")
+    slow_steps, slow_pieces = read()
+    assert slow_steps >= steps + STEPS_MIN // 2
+    assert len(slow_pieces) >= 3 * STEPS_MIN
+    assert b"".join(slow_pieces) == b"".join(pieces)
 
 
 def test_compaction(state, slow_disk):
@@ -154,4 +184,4 @@ def test_applying(slow_disk):
     member, first = leader.member, leader.member.applied_index + 1
     entries = [Entry(member.applied_term, index) for index in range(first, first + 100)]
     leader.runtime.raft_loop.committed.add(entries)
-    assert first <= member.applied_index < first + 16
+    assert first <= member.applied_index < first + 3

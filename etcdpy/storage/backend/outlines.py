@@ -15,6 +15,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from etcdpy.storage.backend.buckets import NAMES, Bucket
+from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.errors import DamagedRecord, damaged
 from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
@@ -41,7 +42,7 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
             by a damaged branch, and would skip records.
     """
     rows: list[Outline] = []
-    previous, total_bytes, has_resumed = b"", 0, not last
+    previous, total_bytes, has_resumed, wait = b"", 0, not last, DiskWait()
     try:
         with database.view() as view:
             file_bytes = database.size_bytes
@@ -63,7 +64,7 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
                         total_bytes += size
                 if not has_resumed:
                     raise BadPages("a branch leads to the wrong leaf")
-                if rows and (leaves >= LEAVES_MAX or total_bytes >= VALUE_BYTES_MAX):
+                if rows and (leaves >= LEAVES_MAX or total_bytes >= VALUE_BYTES_MAX or wait.is_long()):
                     rows_max = len(rows)  # end at the next key, which confirms the order of the last one
     except (BadPages, IndexError, struct.error, OSError, OverflowError) as error:
         raise damaged(database.path, "a page of its records cannot be read") from error

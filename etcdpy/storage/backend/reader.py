@@ -257,15 +257,24 @@ class Reader:
             values += [value for _, value in rows]
         return values, None
 
-    def sized_page(self, bucket: int, start: bytes, end: bytes, rows_max: int, bytes_max: int) -> list[Row]:
+    def sized_page(
+        self,
+        bucket: int,
+        start: bytes,
+        end: bytes,
+        rows_max: int,
+        bytes_max: int,
+        wait: DiskWait | None = None,
+    ) -> list[Row]:
         """Return the first rows of [start, end), stopping at `rows_max` rows or `bytes_max` bytes of values.
 
-        The row that reaches `bytes_max` is included. The bucket must have no long keys.
+        The row that reaches `bytes_max` is included. The bucket must have no long keys. A caller on the
+        event loop passes `wait`, which ends the page early if the disk is slow.
         """
         rows: list[Row] = []
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             if cursor.set_range(start) if start else cursor.first():
-                rows = self._scan(cursor.iternext(), rows_max, bytes_max, None)
+                rows = self._scan(cursor.iternext(), rows_max, bytes_max, wait)
         del rows[bisect_left(rows, end, key=_row_key) :]
         if bucket == _KEY:
             self._check_records(rows, start, end, not rows)
