@@ -8,7 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from etcdpy.operations.backup.applying import apply_entries, offline_state
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proto.usage_pb2 import UsageRequest
 from etcdpy.raft.messages import Entry
 from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot
@@ -185,3 +187,15 @@ def test_applying(slow_disk):
     entries = [Entry(member.applied_term, index) for index in range(first, first + 100)]
     leader.runtime.raft_loop.committed.add(entries)
     assert first <= member.applied_index < first + 3
+
+
+@pytest.mark.parametrize("puts", [1, 2000], ids=["small", "staged"])
+def test_a_replay_resumes_a_txn_that_has_waited(state, slow_disk, puts):
+    txn = pb.TxnRequest(
+        compare=[pb.Compare(key=key, target="VALUE", value=b"new" * 1000) for key in KEYS],
+        success=[{"request_put": {"key": b"put%d" % number}} for number in range(puts)],
+    )
+    data = InternalRaftRequest(header={"ID": 1}, txn=txn).SerializeToString()
+    replayed = offline_state(state.backend, 1)
+    apply_entries(replayed, [Entry(1, 1, data=data)])
+    assert (replayed.store.revision, replayed.store.range(b"put", b"puu").count) == (4, puts)

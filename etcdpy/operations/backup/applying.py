@@ -149,7 +149,11 @@ class Replayer:
         if decoded is None:
             return
         kind, request, info = decoded
-        if applier.apply(kind, request, info, entry.index, False, NO_LIMIT) is None:
+        result = applier.apply(kind, request, info, entry.index, False, NO_LIMIT)
+        while result is None and not applier.needs_flush:  # the entry has paused after waiting for the disk
+            self._rows += applier.rows
+            result = applier.resume(NO_LIMIT)
+        if result is None:
             self._finish_large_entry()
         if applier.rows >= LONG_RANGE_ROWS:
             self._rows += applier.rows
@@ -164,7 +168,6 @@ class Replayer:
         replay's database is discarded after a crash, so here they are flushed in batches like other writes.
         """
         applier, backend = self.state.applier, self.state.backend
-        assert applier.needs_flush, "without a limit of rows, an entry pauses only to stage its writes"
         self._flush()
         self._rows += applier.rows
         while applier.resume(self.state.store.rows_max) is None:
