@@ -10,8 +10,10 @@ sources, which they may patch; with `ETCDPY_PURE=0` in the environment they run 
 from __future__ import annotations
 
 import os
+import resource
 import signal
 import sys
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -63,6 +65,14 @@ def patient_handshakes() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
         yield
+
+
+@pytest.fixture
+def slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let each lookup in this process seem to wait for the disk, so that steps end as early as they can."""
+    reads = count()
+    monkeypatch.setattr("etcdpy.storage.backend.disk_wait.perf_counter", map(float, count()).__next__)
+    monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage([next(reads)] * 16))
 
 
 @pytest.fixture(scope="session")

@@ -48,17 +48,6 @@ def state(tmp_path):
     state.backend.abandon()
 
 
-@pytest.fixture
-def slow_clock(monkeypatch):
-    monkeypatch.setattr(disk_wait, "perf_counter", map(float, count()).__next__)
-
-
-@pytest.fixture
-def slow_disk(slow_clock, monkeypatch):
-    faults = count()
-    monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage([next(faults)] * 16))
-
-
 def chunks_of(state, **fields):
     reader, chunks = state.store.open_range(pb.RangeRequest(**EVERYTHING, **fields)), []
     while not reader.at_end:
@@ -73,7 +62,8 @@ def steps_of(step):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="evicts a file from the page cache")
-def test_a_step_is_ended_by_page_faults_and_not_by_time(state, slow_clock):
+def test_a_step_is_ended_by_page_faults_and_not_by_time(state, monkeypatch):
+    monkeypatch.setattr(disk_wait, "perf_counter", map(float, count()).__next__)
     assert len(chunks_of(state)) == 1
     state.backend.close()
     with state.backend.path.open("rb") as file:

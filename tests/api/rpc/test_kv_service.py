@@ -273,9 +273,12 @@ async def test_range_stream_rejects_sort_orders_and_filters() -> None:
         await client.stream(RANGE_STREAM, all_keys(sort_order=pb.RangeRequest.ASCEND))
 
 
+@pytest.mark.parametrize("disk", ["fast", "slow"])
 @run_async
-async def test_range_stream_with_sort_target_sorts_one_message_only() -> None:
+async def test_range_stream_with_sort_target_sorts_one_message_only(request, disk) -> None:
     """A single message is sorted like a Range. Several messages are in the order of the keys."""
+    if disk == "slow":
+        request.getfixturevalue("slow_disk")
     member = FakeMember()
     for key, value in zip(b"abcdefghijk", b"75319864208", strict=True):
         member.write(bytes([key]), bytes([value]))
@@ -283,9 +286,9 @@ async def test_range_stream_with_sort_target_sorts_one_message_only() -> None:
     async with serving_member(member) as client:
 
         async def read_both(**options: Any) -> tuple[pb.RangeResponse, pb.RangeResponse]:
-            request = pb.RangeRequest(key=b"a", sort_target=target, **options)
-            pieces = await client.stream(RANGE_STREAM, request)
-            return merge(pieces), await client.send(RANGE, request, pb.RangeResponse)
+            message = pb.RangeRequest(key=b"a", sort_target=target, **options)
+            pieces = await client.stream(RANGE_STREAM, message)
+            return merge(pieces), await client.send(RANGE, message, pb.RangeResponse)
 
         for options in (
             {"range_end": b"k"},

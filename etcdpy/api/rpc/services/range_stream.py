@@ -48,6 +48,8 @@ class RangeStream(PagedRead):
             in_key_order.CopyFrom(request)
             in_key_order.sort_target = RangeRequest.KEY
             self._reader, self._is_sorted = store.open_range(in_key_order), False
+        # The first keys in key order, held back until it is known whether the result is to be sorted.
+        self._held: list[bytes] | None = None if self._reader is self._sorted else []
         super().__init__(member, call, [self._reader, self._sorted])
         call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
@@ -86,9 +88,14 @@ class RangeStream(PagedRead):
             reads.observe(self._read_s + clock() - started, success=False)
             raise
         self._read_s += clock() - started
-        if reader is not self._sorted and reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
-            self._reader, self._is_sorted = self._sorted, True
-            return []
+        if self._held is not None:
+            kvs, self._held = self._held + kvs, None
+            if not reader.at_end and len(kvs) < FIRST_CHUNK_KEYS:
+                self._held = kvs
+                return []
+            if reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
+                self._reader, self._is_sorted = self._sorted, True
+                return []
         if kvs or reader.at_end:
             reads.observe(self._read_s)
             self._read_s = 0.0
