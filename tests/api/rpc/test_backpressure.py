@@ -77,13 +77,15 @@ async def small_port(tmp_path, **bounds):
     assert (shared.waiting_clients, shared.receiving_bytes, shared.socket_bytes) == (0, 0, 0)
 
 
-@pytest.fixture(params=["warm", pytest.param("cold", marks=pytest.mark.patches)])
+@pytest.fixture(params=["warm", "slow", pytest.param("cold", marks=pytest.mark.patches)])
 def _disk(request, monkeypatch):
-    """With a cold disk, each chunk of a list waits for a fetch."""
+    """With a slow disk, the chunks of a list are small. With a cold one, each waits for a fetch."""
 
     def fetch(_backend, _records, _bytes_max, done):
         asyncio.get_running_loop().call_soon(done)
 
+    if request.param == "slow":
+        request.getfixturevalue("slow_disk")
     if request.param == "cold":
         monkeypatch.setattr(Backend, "is_cold", True)
         monkeypatch.setattr(Backend, "fetch", fetch)

@@ -124,6 +124,15 @@ class Client(Lane):
         """Whether a response may be read from the store faster than the client receives it."""
         return not self.shared.is_short and self.held_bytes < self.shared.backlog_bytes_max
 
+    @property
+    def may_keep_buffering(self) -> bool:
+        """Whether a response that is being buffered may grow.
+
+        Many reads can be admitted while their first chunks are small. If they filled the memory, the read
+        that the client wants first could not start.
+        """
+        return not self.shared.is_short and self.held_bytes < self.shared.short_bytes // 2
+
     def reserve(self, size: int) -> None:
         """Reserve memory for a response that is not in the engine. A negative size releases memory."""
         self.reserved_bytes += size

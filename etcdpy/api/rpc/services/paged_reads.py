@@ -260,7 +260,7 @@ class LargeResponse(PagedRead):
         if self._call.supports_long_reply and (
             self._collected_bytes > self._bytes_max
             or self._collected_keys > RESPONSE_KEYS_MAX
-            or self._client.shared.is_short
+            or not self._client.may_keep_buffering
         ):
             self._free_memory()
 
