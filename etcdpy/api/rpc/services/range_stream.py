@@ -80,7 +80,8 @@ class RangeStream(PagedRead):
         try:
             if self._client.may_buffer or self._request.sort_target != RangeRequest.KEY:
                 # The byte limit leaves space for the first chunk's ten keys, however large they are.
-                kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
+                keys_max = self._chunk_keys - len(self._held or [])
+                kvs = reader.read(keys_max, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
             else:
                 reader.rows_max = min(reader.rows_max, LEAN_ROWS)
                 kvs = reader.read(min(self._chunk_keys, LEAN_ROWS), LEAN_CHUNK_BYTES)
