@@ -166,7 +166,7 @@ def test_previous_values_of_events(state, slow_disk):
 def test_previous_values_of_a_delete(state, slow_disk):
     steps = []
     response = state.apply(pb.DeleteRangeRequest(**EVERYTHING, prev_kv=True), lambda: steps.append(1))
-    assert len(steps) >= STEPS_MIN
+    assert len(steps) >= len(KEYS) // 16  # an entry visits at least twelve rows per step
     assert len(pb.DeleteRangeResponse.FromString(response).prev_kvs) == len(KEYS)
 
 
@@ -189,3 +189,13 @@ def test_a_replay_resumes_a_txn_that_has_waited(state, slow_disk, puts):
     replayed = offline_state(state.backend, 1)
     apply_entries(replayed, [Entry(1, 1, data=data)])
     assert (replayed.store.revision, replayed.store.range(b"put", b"puu").count) == (4, puts)
+
+
+def test_a_txn_with_few_operations_does_not_pause(state, slow_disk):
+    steps = []
+    txn = pb.TxnRequest(
+        compare=[pb.Compare(key=key, target="VALUE", value=b"new" * 1000) for key in KEYS[:3]],
+        success=[{"request_put": {"key": key}} for key in KEYS[:3]],
+    )
+    assert pb.TxnResponse.FromString(state.apply(txn, lambda: steps.append(1))).succeeded
+    assert not steps

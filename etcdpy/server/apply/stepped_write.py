@@ -46,6 +46,9 @@ if TYPE_CHECKING:
 # one. Long steps would also delay forwarded lease renewals: a renewal needs several event loop iterations on
 # two members, and each iteration runs one step while those members apply the entry.
 STAGED_ROWS_MAX: Final = 256
+# Fewer rows than this never pause for the disk. Compactions wait while an entry is paused, so a backlog of
+# small transactions would starve them.
+SLOW_ROWS_MIN: Final = 12
 # A deleted key counts as this many rows if its value is returned, because that may be read from the disk.
 PREVIOUS_VALUE_ROWS: Final = 8
 
@@ -108,7 +111,9 @@ class SteppedWrite:
             rows_max = min(rows_max, STAGED_ROWS_MAX)
         wait = DiskWait()
         try:
-            while not (self.needs_flush or (self._may_pause and (self.rows >= rows_max or wait.is_long()))):
+            while not (self.needs_flush or (self._may_pause and self.rows >= rows_max)):
+                if self._may_pause and wait.is_long():
+                    rows_max = min(rows_max, SLOW_ROWS_MIN)
                 step = next(steps)
                 if isinstance(step, int):
                     self.rows += step
