@@ -151,9 +151,11 @@ class DamageGuard(Guard):
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state
         store = state.store
-        steps: Iterator[int] = (rows for one in values for rows in store.check_values(*one))
+        steps: Iterator[int] = (
+            rows for one in _without_overlaps(values) for rows in store.check_values(*one)
+        )
         if state.damage.is_found:
-            steps = chain(steps, (1 for one in keys for _ in store.index_rows(*one)))
+            steps = chain(steps, (1 for one in _without_overlaps(keys) for _ in store.index_rows(*one)))
         self._check_some(store, steps, done)
 
     def check_revoke(self, lease_id: int, done: Checked) -> None:
@@ -173,6 +175,18 @@ class DamageGuard(Guard):
             done(self.explain(error))
         else:
             done(None)
+
+
+def _without_overlaps(ranges: list[KeyRange]) -> Iterator[KeyRange]:
+    """Yield ranges that have each key of `ranges` once. All compares of a Txn may cover the same keys."""
+    covered = b""
+    for key, range_end in sorted(ranges):
+        start, end = max(key, covered), range_bound(key, range_end)
+        if end is None or start < end:
+            yield start, range_end
+            if end is None:
+                return
+            covered = end
 
 
 def quoted(key: bytes) -> str:

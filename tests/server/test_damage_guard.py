@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
+from itertools import product
 
 import pytest
 from grpc import StatusCode, aio
@@ -15,6 +16,7 @@ from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.lease_expiry import LeaseExpiry
+from etcdpy.server.damage_guard import DamageGuard
 from etcdpy.server.errors import UnreadableResponse
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
@@ -295,3 +297,16 @@ async def test_an_unreadable_index_page_fails_only_the_requests_that_need_it(tmp
         LeaseExpiry(scene.member, None)._revoke(7)
         await scene.put(b"y")
         assert await scene.keys(key=b"y") == b"y"
+
+
+@run_async
+async def test_the_check_of_a_write_reads_each_value_of_overlapping_ranges_once(tmp_path, monkeypatch):
+    async with damaged(tmp_path) as scene:
+        await scene.put(b"b")
+        store, rows = scene.member.state.store, []
+        guard = DamageGuard(scene.member)
+        monkeypatch.setattr(guard, "_check_some", lambda _store, steps, _done: rows.append(sum(steps)))
+        ranges = product([b"\0", b"a", b"b", b"c"], [b"", b"\0", b"b", b"c", b"d"])
+        for chosen in product(ranges, repeat=3):
+            guard.check_write(list(chosen), [], None)
+            assert rows.pop() == len({key for one in chosen for key, _ in store.index_rows(*one)}), chosen
