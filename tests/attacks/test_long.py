@@ -9,6 +9,7 @@ import inspect
 import logging
 import random
 import time
+from collections import ChainMap
 from itertools import product
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -44,8 +45,19 @@ def attacks() -> Iterator[Attack]:
         for name, test in vars(module).items():
             if name.startswith("test_") and "under_attack" in inspect.signature(test).parameters:
                 marks = [mark for mark in getattr(test, "pytestmark", ()) if mark.name == "parametrize"]
-                for values in product(*(mark.args[1] for mark in marks)):
-                    yield Attack(test, dict(zip((mark.args[0] for mark in marks), values, strict=True)))
+                for parts in product(*(arguments_of(*mark.args) for mark in marks)):
+                    yield Attack(test, dict(ChainMap(*parts)))
+
+
+def arguments_of(names, rows):
+    """Return the keyword arguments for each row of a `parametrize` mark."""
+    return [{names: row} if isinstance(names, str) else dict(zip(names, row, strict=True)) for row in rows]
+
+
+def test_each_attack_gets_all_its_arguments():
+    for attack in attacks():
+        parameters = set(inspect.signature(attack.test).parameters)
+        assert set(attack.arguments) == parameters - {"under_attack", "tmp_path"}, attack
 
 
 @pytest.mark.cluster
