@@ -4,33 +4,38 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shutil
+import os
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from etcdpy.testing.ports import free_ports
 from tests.support.pki import Authority
-from tests.support.programs import etcdpy_command
+from tests.support.programs import conda_program, etcdpy_command
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
     from tests.deploy.pods import Pod
 
-PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kubectl")
+PROGRAMS = {
+    "kube-apiserver": "kubernetes-server",
+    "kube-controller-manager": "kubernetes-server",
+    "kubectl": "kubernetes-client",
+}
 POLL_SECONDS = 0.3
 
 
-def missing_programs() -> str:
-    missing = [program for program in PROGRAMS if shutil.which(program) is None]
-    return f"not installed: {', '.join(missing)}" if missing else ""
+def path_with_programs() -> str:
+    """Install the programs that are missing, and return a PATH that has them."""
+    directories = [str(Path(conda_program(*one)).parent) for one in PROGRAMS.items()]
+    return os.pathsep.join([os.environ["PATH"], *directories])
 
 
 @contextlib.contextmanager

@@ -7,12 +7,11 @@ import subprocess
 
 import pytest
 
-from tests.deploy.control_plane import Kubelet, missing_programs, running_control_plane
+from tests.deploy.control_plane import Kubelet, path_with_programs, running_control_plane
 from tests.deploy.manifests import DEPLOY
 from tests.deploy.pods import NEEDS_MOUNTS, prepared_pods
-from tests.support.groups import needs
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, NEEDS_MOUNTS, needs(missing_programs)]
+pytestmark = [pytest.mark.slow, pytest.mark.cluster, NEEDS_MOUNTS]
 ROOT = DEPLOY.parent
 ETCDCTL = "kubectl -n etcd exec etcd-0 -- etcdctl"
 STATUS = "kubectl -n etcd rollout status statefulset etcd --timeout=5m"
@@ -31,6 +30,7 @@ def shell_functions(pods):
 
 @pytest.mark.timeout(900)
 def test_manifest_is_rolled_out_over_that_of_a_release(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", path_with_programs())
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
     monkeypatch.setenv("KUBECACHEDIR", str(tmp_path / "cache"))
     with (
