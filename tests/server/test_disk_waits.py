@@ -4,7 +4,6 @@ import os
 import resource
 import sys
 from itertools import count
-from types import SimpleNamespace
 
 import pytest
 
@@ -92,16 +91,16 @@ def test_scans_of_records(state, slow_disk):
     assert len(state.backend.page(Bucket.KEY, position, None, 1024)[0]) == len(rows)
 
 
-@pytest.mark.parametrize("counter", ["ru_majflt", "ru_inblock"])
+@pytest.mark.parametrize("counter", [7, 9], ids=["ru_majflt", "ru_inblock"])
 @pytest.mark.parametrize("cached", range(10))
 def test_a_step_ends_within_five_slow_lookups(monkeypatch, counter, cached):
-    usage = SimpleNamespace(ru_majflt=0, ru_inblock=0)
-    monkeypatch.setattr(resource, "getrusage", lambda _: usage)
-    monkeypatch.setattr(disk_wait, "perf_counter", lambda: 0.1 * getattr(usage, counter))
+    usage = [0] * 16
+    monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage(usage))
+    monkeypatch.setattr(disk_wait, "perf_counter", lambda: 0.1 * usage[counter])
     wait = disk_wait.DiskWait()
     assert not any(wait.is_long() for _ in range(cached))
     for reads in range(1, 6):
-        setattr(usage, counter, reads)
+        usage[counter] = reads
         is_long = wait.is_long()
     assert is_long
 
