@@ -6,7 +6,8 @@ After the step `limit_memory`, the member has memory for only a share of its fil
 The default steps need little more disk than the store. `defragment`, `save`, `join` and `backup` each need
 room for up to two more copies. During each step, other clients renew a lease, read a key and call `/livez`.
 Meanwhile the benchmark syncs and reads single pages: `disk_sync_ms` and `disk_read_ms`, its longest waits,
-show what the disk has caused. The exit code is 1 if a figure exceeds its limit.
+show what the disk has caused. `pause_ms`, its latest wake-up, shows a pause of the whole machine, and
+`blocked_by` the member's longest step. The exit code is 1 if a figure exceeds its limit.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.durations import parse_duration
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.programs import candidate_kind
 from tests.support.quorum import MixedCluster
@@ -41,7 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 POD_BYTES, NAMESPACE_PODS, BATCH = 15_000, 6_400, 64
-WAIT_S_MAX = 3600
+WAIT_S_MAX, PROBE_S = 3600, 0.1
 COMPACTIONS = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
 MIB = 1 << 20
 LIMITS = {"start_s": 2, "own_mib": 500, "renew_wait_ms": 250, "lost_share": 0.1, "failed": 0, "lost": 0}
@@ -202,7 +204,7 @@ class Store:
     def _measured(self) -> Iterator[Figures]:
         """Measure the block's duration, the member's largest own memory, and the waits of others."""
         figures: Figures = {}
-        ended = threading.Event()
+        ended, log_start = threading.Event(), self._member.log_path.stat().st_size
         with self._scene.bystanders([self._member], "livez,read,renew") as suffered:
             with ThreadPoolExecutor(1) as pool:
                 peaks, began = pool.submit(self._watch_peaks, ended), time.monotonic()
@@ -213,20 +215,27 @@ class Store:
                 figures["took_s"] = time.monotonic() - began
             figures |= {name: value for name, value in suffered().items() if not name.endswith("gap_ms")}
         figures |= peaks.result() | {"file_mib": self._file.stat().st_size / MIB}
+        lines = self._member.log_path.read_bytes()[log_start - 1 :].split(b"\n")[1:-1]  # only whole lines
+        if blocks := [json.loads(line) for line in lines if b"event loop was blocked" in line]:
+            took_s, work = max((parse_duration(one["took"]), one["work"]) for one in blocks)
+            figures |= {"blocked_by": work, "blocked_ms": 1000 * took_s}
 
     def _watch_peaks(self, ended: threading.Event) -> Figures:
         own_mib, sync_s, read_s, page = self._own_mib(), 0.0, 0.0, mmap.mmap(-1, 4096)
         probe = os.open(self._scene.directory / "probe", os.O_RDWR | os.O_CREAT | os.O_DIRECT)
         with open(probe, "r+b", buffering=0):
-            while not ended.wait(0.1):
+            pause_s, slept_at = 0.0, time.monotonic()
+            while not ended.wait(PROBE_S):
                 began = time.monotonic()
+                pause_s = max(pause_s, began - slept_at - PROBE_S)
                 os.pwrite(probe, page, 0)
                 os.fdatasync(probe)
                 synced = time.monotonic()
                 os.preadv(probe, [page], 0)
                 sync_s, read_s = max(sync_s, synced - began), max(read_s, time.monotonic() - synced)
-                own_mib = max(own_mib, self._own_mib())
-        return {"own_mib": own_mib, "disk_sync_ms": 1000 * sync_s, "disk_read_ms": 1000 * read_s}
+                own_mib, slept_at = max(own_mib, self._own_mib()), time.monotonic()
+        waits_s = {"disk_sync_ms": sync_s, "disk_read_ms": read_s, "pause_ms": pause_s}
+        return {"own_mib": own_mib} | {name: 1000 * one for name, one in waits_s.items()}
 
 
 STEPS = ("restart", "update", "list", "compact", "kill")
