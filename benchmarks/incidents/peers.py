@@ -154,15 +154,19 @@ def move_leaders(scene: Scene) -> Figures:
 
 def kill_leaders(scene: Scene) -> Figures:
     gaps: list[float] = []
+    hasty_gaps: list[float] = []
     deadline = time.monotonic() + KILLING_S_MAX
     while len(gaps) < scene.sized(10) and time.monotonic() < deadline:
         leader, follower, _ = scene.members()
-        with scene.bystanders([follower], "put") as suffered:
+        with scene.bystanders([follower], "put,hasty_put") as suffered:
             time.sleep(0.3)
             scene.cluster.kill(leader)
-            gaps.append(suffered()["put_gap_ms"] / 1000)
+            seen = suffered()
+        gaps.append(seen["put_gap_ms"] / 1000)
+        hasty_gaps.append(seen["hasty_put_gap_ms"] / 1000)
         scene.cluster.start_member(leader)
-    return {"gap_s": statistics.median(gaps), "gaps_s": gaps}
+    medians = {"gap_s": statistics.median(gaps), "hasty_gap_s": statistics.median(hasty_gaps)}
+    return {**medians, "gaps_s": gaps, "hasty_gaps_s": hasty_gaps}
 
 
 INCIDENTS = (
@@ -186,6 +190,9 @@ INCIDENTS = (
         "the leader's process is killed",
         Scene.start,
         kill_leaders,
-        (Limit("gap_s", "time without a write at a follower, median, s", 0.5),),
+        (
+            Limit("gap_s", "time without a write at a follower, median, s", 0.5),
+            Limit("hasty_gap_s", "the same with deadlines of 250 ms", 0.5),
+        ),
     ),
 )

@@ -21,6 +21,7 @@ import (
 
 const (
 	probeTimeout  = 30 * time.Second
+	hastyTimeout  = 250 * time.Millisecond
 	probeInterval = 20 * time.Millisecond
 	reportTimeout = 15 * time.Second
 )
@@ -192,6 +193,12 @@ func (b *bystanders) probe(kind string, s settings, client *clientv3.Client) fun
 		return func(ctx context.Context) error { return errorOf(kv.Range(ctx, prefixRange(s.prefix))) }
 	case "put":
 		return func(ctx context.Context) error { return errorOf(kv.Put(ctx, &pb.PutRequest{Key: key})) }
+	case "hasty_put":
+		return func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, hastyTimeout)
+			defer cancel()
+			return errorOf(kv.Put(ctx, &pb.PutRequest{Key: key}))
+		}
 	case "grant":
 		return func(ctx context.Context) error {
 			return errorOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: leaseSeconds}))

@@ -111,7 +111,7 @@ func main() {
 	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
 	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
 	flag.Int64Var(&s.ttl, "ttl", leaseSeconds, "for -op grant and standby: seconds to live of a lease")
-	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, get, list, put, grant, ttl or renew, with commas")
+	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, get, list, put, hasty_put, grant, ttl or renew, with commas")
 	flag.IntVar(&s.renewers, "renewers", 0, "for -op standby: leases that are renewed three times per TTL; 0: one at each endpoint, continuously")
 	flag.StringVar(&s.user, "user", "", "name:password")
 	flag.StringVar(&s.cert, "cert", "", "file with a client certificate")
