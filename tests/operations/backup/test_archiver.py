@@ -204,7 +204,8 @@ def test_more_than_the_memory_is_applied_between_two_ticks():
 
 @pytest.mark.sized
 def test_a_long_outage_that_nearly_fills_the_held_files_leaves_no_gap():
-    outage_s, cluster = sized(150, 24 * 3600), ArchivedCluster(1, snapshot_count=20)
+    outage_s = sized(150, 24 * 3600)
+    cluster = ArchivedCluster(1, snapshot_count=20, scrub_period_s=outage_s / 10)
     cluster.backups.limits = LITTLE_MEMORY
     cluster.start().settle()
     (machine,) = cluster.machines
