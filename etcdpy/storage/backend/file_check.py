@@ -67,6 +67,7 @@ class PageFile:
     Attributes:
         own_pages: the number of pages in the main tree and in the tree of the free list.
         page_count: the number of pages, including free pages after the end of the file.
+        stored_pages: the number of pages up to the end of the file.
     """
 
     def __init__(self, descriptor: int, txn_id: int | None = None) -> None:
@@ -79,7 +80,7 @@ class PageFile:
         self.page_bytes: int = _META.unpack_from(head, PAGE.size)[4]
         if not _PAGE_BYTES_MIN <= self.page_bytes <= _PAGE_BYTES_MAX:
             raise BadPages(f"a page cannot have {self.page_bytes} bytes")
-        self._pages = os.fstat(descriptor).st_size // self.page_bytes
+        self.stored_pages = os.fstat(descriptor).st_size // self.page_bytes
         self._metas = [self._read(0), self._read(1)]
         metas = [_META.unpack_from(page, PAGE.size) for page in self._metas]
         self._txn_ids = [int(meta[21]) for meta in metas]
@@ -104,14 +105,14 @@ class PageFile:
 
     def check_length(self) -> None:
         """Check that the file is long enough to contain every page that is in use."""
-        missing = self.page_count - self._pages
+        missing = self.page_count - self.stored_pages
         if missing <= 0:
             return
         # Every free page is listed once.
         for numbers in self.free_lists():
-            missing -= len([number for number in numbers if self._pages <= number < self.page_count])
+            missing -= len([number for number in numbers if self.stored_pages <= number < self.page_count])
         if missing > 0:
-            raise self._truncated()
+            raise self.truncated()
 
     def free_lists(self) -> Iterator[list[int]]:
         """Yield the free page numbers, in one list for each transaction that has freed some."""
@@ -127,7 +128,7 @@ class PageFile:
         visits = 0
         while waiting:
             visits += 1
-            if visits > self._pages:
+            if visits > self.stored_pages:
                 raise BadPages("its own pages form a cycle")
             number = waiting.pop()
             page = self._read(number)
@@ -153,11 +154,11 @@ class PageFile:
         """Read a whole page, or `size` bytes starting at that page."""
         size = size or self.page_bytes
         start = number * self.page_bytes
-        is_inside = start + size <= self._pages * self.page_bytes
+        is_inside = start + size <= self.stored_pages * self.page_bytes
         data = os.pread(self._descriptor, size, start) if is_inside else b""
         if len(data) < size:
-            raise self._truncated()
+            raise self.truncated()
         return data
 
-    def _truncated(self) -> Exception:
+    def truncated(self) -> Exception:
         return MissingPages(f"it ends after {os.fstat(self._descriptor).st_size} bytes, before its last page")

@@ -56,7 +56,7 @@ def check_structure(path: Path) -> None:
 
 
 def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterator[None]:
-    """Check the meta pages and the free list, in short steps. Raises BadPages.
+    """Check the meta pages, the free list and the file's length, in short steps. Raises BadPages.
 
     Args:
         is_used: a flag for each page of the tables. Without it, only their number is compared.
@@ -82,16 +82,19 @@ def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterat
         yield None
     if pages != file.page_count:
         raise BadPages(f"{pages} of its {file.page_count} pages are in use or free")
+    if 0 in is_taken[file.stored_pages :]:
+        raise file.truncated()
 
 
 class TableCheck:
     """Checks that each table is a tree with sorted keys, the right row count and no shared pages.
 
-    All methods raise BadPages. Entering the context checks the file's length and its main tree.
+    All methods raise BadPages. Entering the context checks the main tree.
 
     Args:
         on_read: called with the number of bytes that were checked since its last call.
-        txn_id: the transaction of an open view, whose state is to be checked. By default, the last one.
+        txn_id: the transaction of an open view, whose state is to be checked. By default, the last one
+            is checked, and also the file's length.
 
     Attributes:
         tables: the descriptor of each table, by name.
@@ -101,7 +104,8 @@ class TableCheck:
         self, descriptor: int, on_read: Callable[[int], None] = _ignore, txn_id: int | None = None
     ) -> None:
         self._file = file = PageFile(descriptor, txn_id)
-        file.check_length()
+        if txn_id is None:  # this may read the whole free list, which is too much for a member's step
+            file.check_length()
         self._data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         if txn_id is not None:  # a member's step needs a few scattered pages
             self._data.madvise(mmap.MADV_RANDOM)

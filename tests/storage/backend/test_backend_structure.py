@@ -1,13 +1,16 @@
 """The checks of LMDB's trees, free list and meta pages."""
 
+import os
 import struct
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import NODE, PAGE, PageFile
 from etcdpy.storage.backend.structure import check_structure
+from etcdpy.storage.backend.transaction import Transaction
 
 
 def write_some(path: Path, value: bytes) -> None:
@@ -64,6 +67,35 @@ def test_a_long_free_list_is_checked_in_parts_while_it_changes(tmp_path: Path) -
             write(rows)
     assert len([write(3) for _ in backend.check_table_pages()]) > steps_before
     backend.close()
+
+
+def test_steps_do_not_read_the_free_list_of_a_file_that_ends_in_unwritten_pages(tmp_path, monkeypatch):
+    path = tmp_path / "db"
+    write_some(path, b"a")
+    backend = Backend.open(path, map_bytes=1 << 28)
+    with Transaction(backend.database) as transaction:
+        for value in (bytes(1 << 20), None):
+            transaction.write(Bucket.INDEX, {b"large": value}, [b"large"])
+    assert path.stat().st_size < backend.database.size_bytes
+    assert list(backend.check_free_pages())
+    monkeypatch.setattr(os, "pread", pread := Mock(wraps=os.pread))
+    assert list(backend.check_table_pages())
+    assert {call.args[2] for call in pread.call_args_list} == {0, backend.database.page_bytes}
+    backend.abandon()
+
+
+def test_missing_end_of_the_file_is_found_while_running(tmp_path):
+    path = tmp_path / "db"
+    write_some(path, b"a")
+    backend = Backend.open(path, map_bytes=1 << 28)
+    backend.put(Bucket.INDEX, b"large", bytes(1 << 20))
+    backend.flush_sync()
+    os.truncate(path, path.stat().st_size - backend.database.page_bytes)
+    with pytest.raises(BackendCorrupt, match="before its last page"):
+        list(backend.check_free_pages())
+    with pytest.raises(BackendCorrupt, match="refers to page"):
+        list(backend.check_table_pages())
+    backend.abandon()
 
 
 @pytest.mark.parametrize("damage", ["order", "count", "meta"])
