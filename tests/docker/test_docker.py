@@ -277,6 +277,6 @@ def test_images_and_volumes_of_a_release(release: str, project: Clone) -> None:
 def build_release(release: str, clone: Clone) -> str:
     """Build the image of a commit in the directory `old`, without compiling it, and return its name."""
     clone.run(f"mkdir old; git -C {ROOT} archive {release} | tar -x -C old")
-    clone.run("sed -i s/ETCDPY_PURE=0/ETCDPY_PURE=1/ old/Dockerfile")
+    clone.run("sed -i 's/ETCDPY_PURE=[^ ]*/ETCDPY_PURE=1/' old/Dockerfile")
     clone.run(f"docker build --tag etcdpy:{release} old")
     return f"etcdpy:{release}"

@@ -38,6 +38,7 @@ def test_a_mutation_is_found(name: str, record_property: Callable[[str, object],
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(10 * SEEDS_MAX)  # a seed can take five seconds of CPU time
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_mutation_is_found(name: str, record_property: Callable[[str, object], None]) -> None:
     assert_found(name, record_property)
