@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 POD_BYTES, NAMESPACE_PODS, BATCH = 15_000, 6_400, 64
 WAIT_S_MAX, PROBE_S = 3600, 0.1
-COMPACTIONS = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
+COMPACTIONS = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds"
 MIB = 1 << 20
 LIMITS = {"start_s": 2, "own_mib": 500, "renew_wait_ms": 250, "lost_share": 0.1, "failed": 0, "lost": 0}
 
@@ -103,13 +103,11 @@ class Store:
 
     def compact(self) -> Figures:
         """Compare the rate of updates during a compaction with the rates before and after it."""
-        before = self._update()["rate"]
-        with self._measured() as figures, ThreadPoolExecutor(1) as pool:
-            compaction = pool.submit(self._compact)
+        before = self.update()["rate"]
+        with self._measured() as figures, self._compaction(figures):
             figures |= self._update()
-            figures["compaction_s"] = compaction.result()
         self._update()  # the first run after a pause finds no writes queued for the disk
-        after = self._update()["rate"]
+        after = self.update()["rate"]
         lost_share = 1 - 2 * figures["rate"] / (before + after)
         return figures | {"rate_before": before, "rate_after": after, "lost_share": lost_share}
 
@@ -179,20 +177,22 @@ class Store:
         self._updated += load.operations
         return {"rate": load.rate, "p99_ms": load.p99_ms}
 
-    def _compact(self) -> float:
-        """Compact as Kubernetes does, without `physical`. Return the time until the records are removed."""
+    @contextmanager
+    def _compaction(self, figures: Figures) -> Iterator[None]:
+        """Compact as Kubernetes does, without `physical`. After the block, await the records' removal."""
 
-        def count() -> float:
-            return scrape(self._member.endpoint).values[COMPACTIONS, ()]
+        def total(name: str) -> float:
+            return scrape(self._member.endpoint).values[f"{COMPACTIONS}_{name}", ()]
 
-        before, began = count(), time.monotonic()
+        count, sum_ms, began = total("count"), total("sum"), time.monotonic()
         with self._scene.client(self._member) as client:
             client.call(pb.CompactionRequest(revision=client.revision()), WAIT_S_MAX)
-        while count() <= before:
+        yield  # without scrapes, which would lower the rate of updates
+        while total("count") <= count:
             if time.monotonic() - began > WAIT_S_MAX:
                 raise TimeoutError("the compaction has not ended")
-            time.sleep(1)  # frequent scrapes would lower the rate of updates
-        return time.monotonic() - began
+            time.sleep(1)
+        figures["compaction_s"] = (total("sum") - sum_ms) / 1000
 
     def _ctl(self, *arguments: str) -> None:
         run_tool(own_tool(self._kind, "ctl"), f"--endpoints={self._member.endpoint}", *arguments)
