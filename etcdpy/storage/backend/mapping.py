@@ -31,8 +31,12 @@ class Mapping:
         self._locked_bytes = 0
 
     def set_read_ahead(self, *, is_enabled: bool) -> None:
-        """Set whether a page fault also reads the pages around it."""
-        advice = mmap.MADV_NORMAL if is_enabled else mmap.MADV_RANDOM
+        """Set whether a page fault also reads the pages after it.
+
+        With MADV_NORMAL, Linux would spare each page that was accessed. When memory is full, one page fault
+        then visits all mapped pages before it evicts any, which takes over a second for 9 GB.
+        """
+        advice = mmap.MADV_SEQUENTIAL if is_enabled else mmap.MADV_RANDOM
         self._libc.madvise(ctypes.c_void_p(self._start), ctypes.c_size_t(self._end - self._start), advice)
 
     def lock(self, size_bytes: int) -> None:

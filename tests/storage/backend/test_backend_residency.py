@@ -77,10 +77,10 @@ def test_read_ahead_is_on_only_in_scans_of_a_file_that_has_outgrown_the_cache(tm
 
     def scan_reads_ahead():
         set_scanning, seen = backend.database.on_scan, []
-        backend.database.on_scan = lambda is_on: (set_scanning(is_on), seen.append(flagged_bytes(path, "rr")))
+        backend.database.on_scan = lambda is_on: (set_scanning(is_on), seen.append(flagged_bytes(path, "sr")))
         backend.page(Bucket.KEY, b"", None, 10)
         backend.database.on_scan = set_scanning
-        return not seen[0]
+        return seen[0]
 
     grow(backend, 10)
     assert not scan_reads_ahead()
