@@ -37,7 +37,7 @@ from _pytest.runner import runtestprotocol
 
 ROOT = Path(__file__).resolve().parent.parent
 RECIPES = "election lock lock_queue queue_item queue_keys semaphore transaction unique_entry waiting_line"
-RECIPE_TESTS = "client_recipes client_ownership semaphore work_queue"
+RECIPE_TESTS = "client_recipes client_ownership queue_retries semaphore work_queue"
 # By area: the size of its sample, its modules, and its tests.
 AREAS = {
     "raft": (140, ["raft/*.py"], ["tests/raft"]),
@@ -45,7 +45,7 @@ AREAS = {
     "auth": (80, ["state/auth/*.py"], ["tests/state/auth"]),
     "recipes": (
         70,
-        [f"client/recipes/{name}.py" for name in [*RECIPES.split(), "work_queue"]],
+        [f"client/recipes/{name}.py" for name in [*RECIPES.split(), "queue_retries", "work_queue"]],
         [f"tests/client/test_{name}.py" for name in RECIPE_TESTS.split()],
     ),
 }
