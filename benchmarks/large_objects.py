@@ -44,7 +44,8 @@ if TYPE_CHECKING:
 
 POD_BYTES, NAMESPACE_PODS, BATCH = 15_000, 6_400, 64
 WAIT_S_MAX, PROBE_S = 3600, 0.1
-COMPACTIONS = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds"
+COMPACTIONS, COMPACTIONS_MS = "total_duration_milliseconds_count", "total_duration_milliseconds_sum"
+REMOVED = "keys_total"
 MIB = 1 << 20
 LIMITS = {"start_s": 2, "own_mib": 500, "renew_wait_ms": 250, "lost_share": 0.1, "failed": 0, "lost": 0}
 
@@ -102,13 +103,25 @@ class Store:
         return figures | {"rate": (self._listed - first) * NAMESPACE_PODS / figures["took_s"]}
 
     def compact(self) -> Figures:
-        """Compare the rate of updates during a compaction with the rates before and after it."""
-        before = self.update()["rate"]
-        with self._measured() as figures, self._compaction(figures):
+        """Compare the rates of updates during a compaction with those before and after it.
+
+        A compaction first reads, then removes. Each phase begins with a run of updates, and ends without any:
+        they would fill the disk. Like Kubernetes, the benchmark compacts without `physical`.
+        """
+        count, sum_ms, removed = (self._metric(name) for name in (COMPACTIONS, COMPACTIONS_MS, REMOVED))
+        with self._measured() as figures, self._scene.client(self._member) as client:
+            before = self._update()["rate"]
+            client.call(pb.CompactionRequest(revision=client.revision()), WAIT_S_MAX)
             figures |= self._update()
-        self._update()  # the first run after a pause finds no writes queued for the disk
-        after = self.update()["rate"]
-        lost_share = 1 - 2 * figures["rate"] / (before + after)
+            self._wait_for_rise(REMOVED, removed)
+            removed = self._metric(REMOVED)
+            figures["rate_removing"] = self._update()["rate"]
+            figures["removed_meanwhile"] = self._metric(REMOVED) - removed
+            self._wait_for_rise(COMPACTIONS, count)
+            self._update()  # the first run after a pause finds no writes queued for the disk
+            after = self._update()["rate"]
+        figures["compaction_s"] = (self._metric(COMPACTIONS_MS) - sum_ms) / 1000
+        lost_share = 1 - 2 * min(figures["rate"], figures["rate_removing"]) / (before + after)
         return figures | {"rate_before": before, "rate_after": after, "lost_share": lost_share}
 
     def kill(self) -> Figures:
@@ -177,22 +190,15 @@ class Store:
         self._updated += load.operations
         return {"rate": load.rate, "p99_ms": load.p99_ms}
 
-    @contextmanager
-    def _compaction(self, figures: Figures) -> Iterator[None]:
-        """Compact as Kubernetes does, without `physical`. After the block, await the records' removal."""
+    def _metric(self, name: str) -> float:
+        return scrape(self._member.endpoint).values[f"etcd_debugging_mvcc_db_compaction_{name}", ()]
 
-        def total(name: str) -> float:
-            return scrape(self._member.endpoint).values[f"{COMPACTIONS}_{name}", ()]
-
-        count, sum_ms, began = total("count"), total("sum"), time.monotonic()
-        with self._scene.client(self._member) as client:
-            client.call(pb.CompactionRequest(revision=client.revision()), WAIT_S_MAX)
-        yield  # without scrapes, which would lower the rate of updates
-        while total("count") <= count:
-            if time.monotonic() - began > WAIT_S_MAX:
+    def _wait_for_rise(self, name: str, value: float) -> None:
+        deadline = time.monotonic() + WAIT_S_MAX
+        while self._metric(name) <= value:
+            if time.monotonic() > deadline:
                 raise TimeoutError("the compaction has not ended")
-            time.sleep(1)
-        figures["compaction_s"] = (total("sum") - sum_ms) / 1000
+            time.sleep(0.5)  # frequent scrapes would slow it down
 
     def _ctl(self, *arguments: str) -> None:
         run_tool(own_tool(self._kind, "ctl"), f"--endpoints={self._member.endpoint}", *arguments)
