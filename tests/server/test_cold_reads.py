@@ -8,6 +8,7 @@ import threading
 from contextlib import asynccontextmanager
 from functools import partial
 from queue import SimpleQueue
+from unittest.mock import Mock
 
 import pytest
 
@@ -74,6 +75,28 @@ def test_the_event_loop_has_hardly_any_of_the_page_faults(tmp_path, monkeypatch,
     if total < PODS:
         pytest.skip("the file system keeps the file in memory")
     assert own < total / 3
+
+
+@pytest.mark.parametrize("digests_max", [0, 10_000])
+def test_a_compaction_fetches_each_record_again_before_it_removes_it(tmp_path, monkeypatch, digests_max):
+    """A large compaction has evicted the records by then, and the flush reads them."""
+
+    async def scenario():
+        async with cold_member(tmp_path, monkeypatch) as (server, _):
+            backend, store = server.member.state.backend, server.member.state.store
+            store.compactor.hashes.digests_max = digests_max
+            backend.fetch, delete, was_fetched = Mock(wraps=backend.fetch), backend.delete, []
+
+            def observed_delete(bucket, key):
+                if bucket == Bucket.KEY:
+                    was_fetched.append(key in backend.fetch.call_args.args[0])
+                delete(bucket, key)
+
+            backend.delete = observed_delete
+            await call(server, pb.CompactionRequest(revision=2 * PODS + 1, physical=True))
+            assert was_fetched == [True] * PODS
+
+    asyncio.run(scenario())
 
 
 def test_other_clients_are_served_while_a_list_waits_for_the_disk(tmp_path, monkeypatch):

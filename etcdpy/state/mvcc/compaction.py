@@ -25,6 +25,7 @@ then has no hash.
 
 from collections.abc import Iterator
 from heapq import merge
+from itertools import islice
 from typing import Final
 
 from etcdpy.state.mvcc.compaction_hash import (
@@ -84,7 +85,7 @@ class Compaction:
         findings: receives the damage that the compaction meets.
 
     Attributes:
-        unfetched: records that the next step will probably read from the disk.
+        unfetched: records that the next step or its flush will probably read from the disk.
     """
 
     def __init__(
@@ -189,7 +190,8 @@ class Compaction:
             yield True
         yield from self._remove_unlinked_records()
         records = iter(merge(*[_unpack(run) for run in runs]))
-        while self._remove_replaced(records):
+        while batch := list(islice(records, self._rows_max)):
+            yield from self._remove_replaced(batch)
             yield True
         while start is not None:
             start = self._remove_links(start, self._position or self._end)
@@ -235,11 +237,17 @@ class Compaction:
             yield True
         self._unlinked = {}
 
-    def _remove_replaced(self, records: Iterator[bytes]) -> bool:
-        """Remove the next batch of replaced records. Return whether there were any."""
-        needs_digests = self._hashes.has_digests(self.revision)
-        count = 0
-        for record in records:
+    def _remove_replaced(self, records: list[bytes]) -> Iterator[bool]:
+        """Remove a batch of replaced records.
+
+        They are fetched even if nothing reads them here: the flush does, and all writes would wait for it.
+        """
+        for place, record in enumerate(records):
+            if not place % FETCHED_LINKS and self._backend.is_cold:
+                self.unfetched = records[place : place + FETCHED_LINKS]
+            if self.unfetched or place >= self._rows_max or self._is_step_over():  # the limit may have fallen
+                yield True
+            needs_digests = self._hashes.has_digests(self.revision)
             # Skip the read if no digest is needed and the record cannot have been removed already.
             if not (needs_digests or self._is_resumed or is_tombstone(record)):
                 self._remove(record)
@@ -247,10 +255,6 @@ class Compaction:
                 if needs_digests:
                     self._digests.append(record_digest(record, data))
                 self._remove(record)
-            count += 1
-            if count >= self._rows_max or self._is_step_over():
-                break
-        return count > 0
 
     def _remove_links(self, start: bytes, end: bytes) -> bytes | None:
         """Remove a page of links and their tombstones. Return where to continue, or None when done."""

@@ -82,7 +82,7 @@ def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterat
         yield None
     if pages != file.page_count:
         raise BadPages(f"{pages} of its {file.page_count} pages are in use or free")
-    if 0 in is_taken[file.stored_pages :]:
+    if 0 in is_taken[file.stored_pages :]:  # `TableCheck` marks none of these as used
         raise file.truncated()
 
 

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 
 
 def flagged_bytes(path, flag):
-    """Return how much of the file's map has a flag: `lo` is locked, `rr` is without read-ahead."""
+    """Return how much of the file's map has a flag: `lo` is locked, `rr` random, `sr` sequential."""
     total, size = 0, 0
     for line in Path("/proc/self/smaps").read_text().splitlines():
         if not line[0].isupper():
