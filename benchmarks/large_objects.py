@@ -36,7 +36,7 @@ from tests.support.waiting import eventually
 
 from .incidents.scene import Figures, Scene
 from .kubernetes import POD_PREFIX
-from .store_files import FLAGS, own_tool, run_tool
+from .store_files import own_tool, run_tool
 from .tools import machine, memory_bytes, report, run_loadgen
 
 if TYPE_CHECKING:
@@ -47,6 +47,8 @@ WAIT_S_MAX, PROBE_S = 3600, 0.1
 COMPACTIONS, COMPACTIONS_MS = "total_duration_milliseconds_count", "total_duration_milliseconds_sum"
 REMOVED = "keys_total"
 MIB = 1 << 20
+# The data and its history stay below 60 % of this quota. Above that, a compaction does not yield to updates.
+FLAGS = (f"--quota-backend-bytes={96 << 30}",)
 LIMITS = {"start_s": 2, "own_mib": 500, "renew_wait_ms": 250, "lost_share": 0.1, "failed": 0, "lost": 0}
 
 
