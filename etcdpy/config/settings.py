@@ -93,6 +93,7 @@ class Config(
             self.backup_recipient, self.declined = (), self.declined | {"backup-recipient"}
         if self.data_dir == DATA_DIR_DEFAULT:
             self.data_dir = self.data_dir.parent / f"{self.name}.etcd"
+        self.compaction_batch_limit = max(self.compaction_batch_limit, 0)
         for attribute, default in DEFAULTS_FOR_ZERO.items():
             if not getattr(self, attribute):
                 setattr(self, attribute, default)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction import BUSY_PAUSE_FACTOR, Compactions
 from tests.server.three_members import ThreeMembers
@@ -16,6 +17,10 @@ class Pauses(list):
 
     def call_later(self, delay_s, _callback):
         self.append(delay_s)
+
+
+def test_a_negative_batch_limit_selects_the_default():
+    assert Config(compaction_batch_limit=-1).compaction_batch_limit == 1000
 
 
 def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatch):
