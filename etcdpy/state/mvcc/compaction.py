@@ -245,7 +245,8 @@ class Compaction:
         for place, record in enumerate(records):
             if not place % FETCHED_LINKS and self._backend.is_cold:
                 self.unfetched = records[place : place + FETCHED_LINKS]
-            if self.unfetched or place >= self._rows_max or self._is_step_over():  # the limit may have fallen
+            is_at_limit = place > 0 and not place % self._rows_max  # which may fall during a batch
+            if self.unfetched or is_at_limit or self._is_step_over():
                 yield True
             needs_digests = self._hashes.has_digests(self.revision)
             # Skip the read if no digest is needed and the record cannot have been removed already.

@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 HASHES_MAX: Final = 10
 # Maximum number of digests in memory (13 MB).
 DIGESTS_MAX: Final = 500_000
-# Each step's digests form a sorted *run*. A run counts as at least this many digests, which bounds the number
-# of runs to merge.
+# The digests of one or more steps form a sorted *run*. A run counts as at least this many digests, which
+# bounds the number of runs to merge.
 RUN_DIGESTS_MIN: Final = 64
 
 # Digest layout: record key (zero-padded if it has no tombstone mark), record length, record CRC.
@@ -115,6 +115,9 @@ class CompactionHashes:
     def add_digests(self, revision: int, digests: list[bytes]) -> None:
         """Keep the digests of records that the compaction at `revision` has removed."""
         if digests and self.has_digests(revision):
+            if self._runs and self._runs[-1][0] == revision and _weight(self._runs[-1][1]) == RUN_DIGESTS_MIN:
+                digests.extend(_split(self._runs.pop()[1], 0))  # short steps must not use up the limit
+                self._digests -= RUN_DIGESTS_MIN
             digests.sort()
             run = b"".join(digests)
             self._runs.append((revision, run))

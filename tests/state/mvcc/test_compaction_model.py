@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import count
+from itertools import count, pairwise
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -236,6 +236,22 @@ def test_a_compaction_that_removes_too_much_for_digests_has_its_hash(history: Hi
     assert store.hash_kv(store.revision) == expected
     with pytest.raises(Compacted):
         store.hash_kv(previous)
+
+
+@pytest.mark.parametrize("limit", [3, 1000])
+def test_a_compaction_follows_a_falling_limit_and_has_its_hash(history, limit):
+    store = history.store
+    store.compactor.hashes.digests_max = 600
+    for _ in range(2):
+        put_keys(store, range(300), bytes(PAGE_BYTES // 50))
+    survivors, expected = scan_all(history.records(), store.compact_revision, store.revision)
+    store.compact(store.revision)
+    counts = [0]
+    while store.compactor.step(3 if counts[-1] else limit):
+        counts.append(store.metrics.compacted_records)
+    assert {after - before for before, after in pairwise(sorted(set(counts))[2:-1])} == {3}
+    assert history.records() == survivors
+    assert store.hash_kv(store.revision) == expected
 
 
 def test_a_step_reads_few_large_records(history: History) -> None:
