@@ -43,7 +43,7 @@ LATE_HEARTBEATS: Final = 2
 OVERLOAD_OPERATIONS: Final = 400_000
 # The same limit for bytes. Entries stay in memory until a flush allows a Raft snapshot, and a restart loads
 # them again, so both would grow for as long as a flush stalls.
-OVERLOAD_BYTES: Final = 32 << 20
+OVERLOAD_BYTES: Final = 24 << 20
 # A follower drops incoming appends at this higher limit, because the leader has to send them again. A leader
 # accepts all forwarded writes, or its stalled flush would stop the writes of the healthy members too.
 OVERLOAD_BYTES_OF_FOLLOWER: Final = 128 << 20
