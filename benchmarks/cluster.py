@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING
 from tests.support.pki import Authority
 from tests.support.quorum import MixedCluster
 
-from .tools import HTTP_HOST, TLS, TLS_HOST
-
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
@@ -19,6 +17,8 @@ if TYPE_CHECKING:
 
 MEMBERS = 3
 SPLIT_ETCD = "etcd-http-urls"
+# The loopback addresses at which a `SecureCluster` serves TLS and metrics.
+TLS_HOST, HTTP_HOST = "127.0.0.2", "127.0.0.3"
 
 
 def tls_variants(kind: Kind) -> list[Kind]:
@@ -44,12 +44,12 @@ class SecureCluster(MixedCluster):
             member.peer_scheme = "https"
 
     def tls_url(self, member: ClusterMember) -> str:
-        return f"{TLS}{TLS_HOST}:{member.client_port}"
+        return f"https://{TLS_HOST}:{member.client_port}"
 
     def https_url(self, member: ClusterMember) -> str:
         """Return the URL for requests with TLS that are not gRPC."""
         is_split = self.kind_of(member).name == SPLIT_ETCD
-        return f"{TLS}127.0.0.4:{member.client_port}" if is_split else self.tls_url(member)
+        return f"https://127.0.0.4:{member.client_port}" if is_split else self.tls_url(member)
 
     def wait_ready(self, member: ClusterMember) -> None:
         super().wait_ready(replace(member, host=HTTP_HOST))

@@ -9,8 +9,7 @@ from .cases import Case, WatchCase
 from .tools import run_loadgen
 
 PODS, NAMESPACES, POD_BYTES = 5_000, 50, 3_072
-NODES, NODE_LEASE_BYTES = 1_000, 400
-POD_PREFIX, NODE_LEASE_PREFIX = "/registry/pods/", "/registry/leases/kube-node-lease/"
+POD_PREFIX = "/registry/pods/"
 RECENT_CHANGES = 1_000
 """Revisions between the creation of the last pod and the first case."""
 ALL_PODS: dict[str, int | str] = {
@@ -28,9 +27,6 @@ def pods(name: str, operation: str, callers: int, **flags: int | str) -> Case:
 
 CASES = (
     pods("List 5,000 pods, RangeStream", "stream", 4),
-    pods("List 5,000 pods at an older revision, RangeStream", "stream", 4, past=RECENT_CHANGES // 2),
-    pods("List 5,000 pods, one response", "list", 4),
-    pods("List 5,000 pods, pages of 500", "pages", 4),
     pods("List 5,000 pods at an older revision, pages of 500", "pages", 4, past=RECENT_CHANGES // 2),
     Case(
         "List the 100 pods of a namespace",
@@ -39,11 +35,6 @@ CASES = (
         flags={"prefix": f"{POD_PREFIX}namespace-07/", "keys": PODS // NAMESPACES},
     ),
     pods("Update a pod if unchanged, 100 callers", "update", 100),
-    Case(
-        "Update a node's lease if unchanged, 100 callers",
-        "update",
-        flags={"prefix": NODE_LEASE_PREFIX, "keys": NODES, "value": NODE_LEASE_BYTES},
-    ),
     pods("Create and delete an object, 100 callers", "replace", 100, prefix="/registry/events/"),
     WatchCase(
         "Pod events with previous values, 10 watchers",

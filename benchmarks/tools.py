@@ -1,9 +1,7 @@
-"""Shared by all benchmarks: runs the load generators, measures server processes and saves results.
+"""Shared by all benchmarks: runs the load generator, measures server processes and saves results.
 
 `loadgen` is our own program with etcd's Go client. It is built in the temporary directory when its source has
-changed. `h2load` (Debian's nghttp2-client) repeats a prepared gRPC request and needs so little CPU time that
-the server is the bottleneck. It does not check the gRPC status, so `run_h2load` reads the number of
-successful calls from the server's metrics.
+changed.
 """
 
 from __future__ import annotations
@@ -13,7 +11,6 @@ import json
 import os
 import platform
 import re
-import resource
 import shutil
 import subprocess
 import sys
@@ -24,21 +21,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tests.support.scrape import scrape
-
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from google.protobuf.message import Message
 
 RUN_SECONDS_MAX = 600
-# Exponent of h2load's flow-control windows: large enough for any response without window updates.
-H2LOAD_WINDOW_BITS = 30
-H2LOAD_LINE = re.compile(r"finished in ([0-9.]+)(us|ms|s|m), ([0-9.]+) req/s")
-H2LOAD_REQUESTS = re.compile(r"requests: (\d+) total, .* (\d+) succeeded")
-TLS = "https://"
-# The loopback addresses at which a `SecureCluster` serves TLS and metrics.
-TLS_HOST, HTTP_HOST = "127.0.0.2", "127.0.0.3"
 
 
 class ToolMissing(Exception):
@@ -117,59 +103,6 @@ def loadgen_result(endpoint: str, operation: str, **settings: float | str) -> di
     if done.returncode not in (0, 1) or not done.stdout:
         raise RuntimeError(f"{' '.join(command)}: {done.stdout}{done.stderr[-2000:]}")
     return dict(json.loads(done.stdout))
-
-
-def run_h2load(
-    endpoint: str,
-    path: str,
-    request: Message,
-    *,
-    count: int,
-    connections: int,
-    streams: int,
-    servers: Sequence[int],
-) -> Load:
-    """Run `h2load` with `connections * streams` concurrent calls, with TLS if the endpoint has `https://`.
-
-    `servers` are the process IDs for `Load.server_cpu_start_s`.
-
-    Raises:
-        RuntimeError: the program or a call has failed.
-    """
-    if shutil.which("h2load") is None:
-        raise ToolMissing("h2load is not installed: apt-get install nghttp2-client")
-    succeeded = succeeded_calls(endpoint, path)
-    with tempfile.NamedTemporaryFile(suffix=".body") as body:
-        body.write(grpc_frame(request))
-        body.flush()
-        command = ["h2load", f"-n{count}", f"-c{connections}", f"-m{streams}", f"-d{body.name}"]
-        command += [f"-w{H2LOAD_WINDOW_BITS}", f"-W{H2LOAD_WINDOW_BITS}"]
-        command += ["-Hcontent-type: application/grpc", "-Hte: trailers"]
-        command.append((endpoint if endpoint.startswith(TLS) else f"http://{endpoint}") + path)
-        server_cpu, client_cpu = sum(map(cpu_seconds, servers)), _children_cpu_seconds()
-        done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECONDS_MAX, check=False)
-    client_cpu = _children_cpu_seconds() - client_cpu
-    finished, requests = H2LOAD_LINE.search(done.stdout), H2LOAD_REQUESTS.search(done.stdout)
-    if finished is None or requests is None or requests[1] != requests[2]:
-        raise RuntimeError(f"h2load {path}: {done.stdout}{done.stderr}")
-    succeeded = succeeded_calls(endpoint, path) - succeeded
-    if succeeded != count:
-        raise RuntimeError(f"h2load {path}: {count - succeeded} of {count} calls failed")
-    return Load(count, float(finished[3]), client_cpu_s=client_cpu, server_cpu_start_s=server_cpu)
-
-
-def _children_cpu_seconds() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
-
-
-def succeeded_calls(endpoint: str, path: str) -> int:
-    """Return the number of successful calls of a method, from the server's metrics."""
-    _, service, method = path.split("/")
-    labels = {"grpc_service": service, "grpc_method": method, "grpc_type": "unary", "grpc_code": "OK"}
-    return int(
-        scrape(endpoint.replace(TLS + TLS_HOST, HTTP_HOST)).value("grpc_server_handled_total", **labels)
-    )
 
 
 def grpc_frame(request: Message) -> bytes:

@@ -11,13 +11,12 @@ from benchmarks.figures.rounds import Round
 from benchmarks.figures.summary import CANDIDATE, HALF, HIGHEST, REFERENCE, compare
 from tests.support.programs import Kind
 
-PUT, GET = cases.H2LOAD_PUT.name, cases.GET_100.name
+PUT, GET = cases.PUT_100.name, cases.GET_100.name
 
 
 def samples(case, role, rate, cpu_us, p99_by_load):
     """Return what one round records for one server. The reference's highest rate is taken as 1,000."""
-    common = {"setup": "one", "case": case, "client": "h2load" if case == PUT else "go", "role": role}
-    common |= {"rate": rate, "cpu_us": cpu_us, "client_cpu_us": 10}
+    common = {"setup": "one", "case": case, "role": role, "rate": rate, "cpu_us": cpu_us}
     loads = {HIGHEST: None} | p99_by_load
     return [common | {"load": load, "offered": 1000 * load, "p99_ms": p99} for load, p99 in loads.items()]
 
@@ -54,16 +53,10 @@ def document(tmp_path, result):
 def test_tables_have_medians_and_what_follows_from_them(result):
     sections = page.sections(result)
     assert sections["one"].splitlines()[2:] == [
-        f"| {PUT} | 1,000 | 3,300 | 3.30 | 120.0 | 30.0 | 4.0 | 2.2 | 25% | 100,000 |",
-        f"| {GET} | 1,000 | 1,650 | 1.65 | 60.0 | 40.0 | 1.0 | 2.0 | 20% | 200,000 |",
+        f"| {PUT} | 1,000 | 3,300 | 3.30 | 120.0 | 30.0 | 4.0 | 2.2 |",
+        f"| {GET} | 1,000 | 1,650 | 1.65 | 60.0 | 40.0 | 1.0 | 2.0 |",
     ]
-    assert sections["targets"].splitlines()[2:] == [
-        f"| one member: {PUT} | 3.30 | 3 | yes |",
-        "| one member, Go client: the median case | 1.65 | 2.3 | **no** |",
-        f"| one member, Go client: the worst case ({GET}) | 1.65 | 1.4 | yes |",
-        "| cases whose p99 is no higher | 1 | 2 | **no** |",
-    ]
-    assert "| one member, h2load | 4.0 | 4.0 | 4.0 |" in sections["cores"]
+    assert "| one member | 2.8 | 1.5 | 4.0 |" in sections["cores"]
     assert sections["load"].splitlines()[4:] == [
         f"| {GET}: etcd | 1.0 | 50.0 |  |",
         f"| {GET}: etcdpy | 2.0 | 3.0 | 900.0 |",
@@ -85,8 +78,7 @@ def test_page_is_written_from_a_saved_result(result, document, tmp_path):
     assert command.main(arguments) == 0
     text = document.read_text()
     for name, section in page.sections(result).items():
-        written = "\nold\n" if name == page.PRINTED_ONLY else f"\n\n{section}\n\n"
-        assert f"before {name}\n<!-- figures: {name} -->{written}<!-- end -->\n" in text
+        assert f"before {name}\n<!-- figures: {name} -->\n\n{section}\n\n<!-- end -->\n" in text
     assert text.endswith("<!-- end -->\nafter\n")
     assert command.main(arguments) == 0
     assert document.read_text() == text
@@ -130,7 +122,5 @@ def test_better_figures_count_for_a_server_that_has_run_in_two_ways(result):
     assert (best.rate, best.cpu_us, get.p99_at_half(REFERENCE)) == (1100, 60, 0.5)
 
 
-def test_each_setup_has_a_table_and_each_target_a_case():
+def test_each_setup_has_a_table():
     assert [setup.name for setup in setups.SETUPS] == list(page.TITLES)
-    for setup, name, _ in page.CASE_TARGETS:
-        assert [len(one.cases) for one in setups.select([f"{setup}: {name}"])] == [1]

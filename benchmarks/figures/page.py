@@ -6,26 +6,13 @@ import re
 from statistics import median
 from typing import TYPE_CHECKING, Any
 
-from benchmarks import cases
-
 from . import chart
-from .summary import CANDIDATE, REFERENCE, ROLES, Comparison, compare
+from .summary import REFERENCE, ROLES, Comparison, compare
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 CHART_NAME = "latency.svg"
-# The section that is for contributors: it is printed, but not written into the page.
-PRINTED_ONLY = "targets"
-# The wanted ratios of single cases: setup, case, ratio.
-CASE_TARGETS = (
-    ("one", cases.H2LOAD_PUT.name, 3),
-    ("one", cases.H2LOAD_GET.name, 4),
-    ("three", cases.PUT_1.name, 1.3),
-    ("three", cases.PUT_1000.name, 2.2),
-)
-# The wanted ratios of the median and the worst case with the Go client, and the setups to which they apply.
-MEDIAN_TARGET, WORST_TARGET, GO_SETUPS = 2.3, 1.4, ("one", "kubernetes")
 TITLES = {
     "one": "one member",
     "kubernetes": "Kubernetes",
@@ -47,8 +34,6 @@ def write(result: dict[str, Any], page: Path) -> None:
     """
     text = page.read_text()
     for name, section in sections(result).items():
-        if name == PRINTED_ONLY:
-            continue
         begin, end = f"<!-- figures: {name} -->", "<!-- end -->"
         place = re.search(f"{begin}((?:(?!<!-- figures: ).)*?){end}", text, re.DOTALL)
         if place is None:
@@ -61,7 +46,7 @@ def write(result: dict[str, Any], page: Path) -> None:
 def sections(result: dict[str, Any]) -> dict[str, str]:
     """Return the Markdown of each section by the name of its mark."""
     comparisons = compare(result)
-    found = {"run": _run(result), "targets": _targets(comparisons), "cores": _cores(result, comparisons)}
+    found = {"run": _run(result), "cores": _cores(result, comparisons)}
     for setup in TITLES:
         found[setup] = _rates(result, [one for one in comparisons if one.setup == setup])
     found["load"] = _loads(result, _swept(comparisons))
@@ -77,35 +62,10 @@ def _run(result: dict[str, Any]) -> str:
     return f"Medians of {len(rounds)} rounds, in which each run took {seconds} s. {machine}.{failed}"
 
 
-def _targets(comparisons: list[Comparison]) -> str:
-    ratios = [
-        (f"{TITLES[setup]}: {name}", one.ratio, wanted)
-        for setup, name, wanted in CASE_TARGETS
-        for one in comparisons
-        if (one.setup, one.name) == (setup, name)
-    ]
-    for setup in GO_SETUPS:
-        if found := [one for one in comparisons if (one.setup, one.client) == (setup, "go")]:
-            worst, title = min(found, key=lambda one: one.ratio), f"{TITLES[setup]}, Go client"
-            ratios.append((f"{title}: the median case", median(one.ratio for one in found), MEDIAN_TARGET))
-            ratios.append((f"{title}: the worst case ({worst.name})", worst.ratio, WORST_TARGET))
-    rows = [(name, f"{ratio:.2f}", f"{wanted:g}", _yes(ratio >= wanted)) for name, ratio, wanted in ratios]
-    if comparisons:
-        count = sum(one.p99_at_half(CANDIDATE) <= one.p99_at_half(REFERENCE) for one in comparisons)
-        total = len(comparisons)
-        rows.append(("cases whose p99 is no higher", str(count), str(total), _yes(count == total)))
-    return _table(("ratio of the rates", "measured", "wanted", "reached"), rows)
-
-
-def _yes(is_reached: bool) -> str:
-    return "yes" if is_reached else "**no**"
-
-
 def _cores(result: dict[str, Any], comparisons: list[Comparison]) -> str:
     groups: dict[str, list[float]] = {}
     for one in comparisons:
-        client = "h2load" if one.client == "h2load" else "Go client"
-        groups.setdefault(f"{TITLES[one.setup]}, {client}", []).append(one.cores)
+        groups.setdefault(TITLES[one.setup], []).append(one.cores)
     theirs, ours = (result["names"][role] for role in ROLES)
     return _table(
         (f"cores of {theirs} for one core of {ours}", "median case", "lowest", "highest"),
@@ -124,21 +84,10 @@ def _rates(result: dict[str, Any], comparisons: list[Comparison]) -> str:
             f"{one.ratio:.2f}",
             *(f"{one.highest(role).cpu_us:,.1f}" for role in ROLES),
             *(f"{one.p99_at_half(role):,.1f}" for role in ROLES),
-            f"{one.client_share:.0%}",
-            f"{one.client_rate(result['machine']['cores']):,.0f}",
         )
         for one in comparisons
     ]
-    head = (
-        "case",
-        *both("/s"),
-        "ratio",
-        *both("CPU us"),
-        *both("p99 ms"),
-        "client's share",
-        "client alone /s",
-    )
-    return _table(head, rows)
+    return _table(("case", *both("/s"), "ratio", *both("CPU us"), *both("p99 ms")), rows)
 
 
 def _swept(comparisons: list[Comparison]) -> list[Comparison]:

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from benchmarks.cases import H2loadCase
 from benchmarks.cluster import SecureCluster, process_ids, tls_variants
 from benchmarks.tools import cpu_seconds
 from etcdpy.testing.cluster import MemberFailed
@@ -109,7 +108,6 @@ class Round:
             {
                 "setup": target.setup.name,
                 "case": case.name,
-                "client": "h2load" if isinstance(case, H2loadCase) else "go",
                 "role": target.role,
                 "server": target.server,
                 "load": load,

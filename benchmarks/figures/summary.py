@@ -19,7 +19,6 @@ class Medians:
     offered: float
     rate: float
     cpu_us: float
-    client_cpu_us: float
     p99_ms: float | None
 
 
@@ -29,7 +28,6 @@ class Comparison:
 
     setup: str
     name: str
-    client: str
     medians: dict[str, dict[float, Medians]]
 
     def highest(self, role: str) -> Medians:
@@ -54,16 +52,6 @@ class Comparison:
         """The cores that the reference needs for the calls that the candidate answers with one."""
         return self.highest(REFERENCE).cpu_us / self.highest(CANDIDATE).cpu_us
 
-    @property
-    def client_share(self) -> float:
-        """The client's part of the processor time, with the candidate."""
-        ours = self.highest(CANDIDATE)
-        return ours.client_cpu_us / (ours.client_cpu_us + ours.cpu_us)
-
-    def client_rate(self, cores: int) -> float:
-        """Return the rate at which the client alone would use all cores. h2load has one thread."""
-        return (1 if self.client == "h2load" else cores) * 1e6 / self.highest(CANDIDATE).client_cpu_us
-
 
 def compare(result: dict[str, Any]) -> list[Comparison]:
     """Return the cases that have a highest rate and a latency for both servers, in the order of the run.
@@ -71,10 +59,10 @@ def compare(result: dict[str, Any]) -> list[Comparison]:
     A load counts if more than half of the rounds have it. The others ended at a lower load, or have failed.
     If a server has run in two ways, the better median of each figure counts.
     """
-    runs: dict[tuple[str, str, str], dict[tuple[str, float, str], list[dict[str, Any]]]] = {}
+    runs: dict[tuple[str, str], dict[tuple[str, float, str], list[dict[str, Any]]]] = {}
     for one_round in result["rounds"]:
         for sample in one_round["samples"]:
-            case = runs.setdefault((sample["setup"], sample["case"], sample["client"]), defaultdict(list))
+            case = runs.setdefault((sample["setup"], sample["case"]), defaultdict(list))
             case[sample["role"], sample["load"], sample.get("server", "")].append(sample)
     comparisons = []
     for key, case in runs.items():
@@ -99,4 +87,4 @@ def _medians(samples: list[dict[str, Any]]) -> Medians:
         return float(median(sample[name] for sample in samples))
 
     p99_ms = None if samples[0]["p99_ms"] is None else of("p99_ms")
-    return Medians(of("offered"), of("rate"), of("cpu_us"), of("client_cpu_us"), p99_ms)
+    return Medians(of("offered"), of("rate"), of("cpu_us"), p99_ms)

@@ -52,8 +52,6 @@ type settings struct {
 	rate          float64
 	seconds       float64
 	servers       string
-	path          string
-	body          string
 	samples       string
 	batch         int
 	lease         int64
@@ -88,7 +86,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, watch or prepared; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -105,8 +103,6 @@ func main() {
 	flag.Float64Var(&s.rate, "rate", 0, "calls per second; 0: no limit")
 	flag.Float64Var(&s.seconds, "seconds", 0, "start calls for so long, instead of -count calls; not for watch")
 	flag.StringVar(&s.servers, "servers", "", "process IDs of the servers, with commas, whose processor time is read before the first call")
-	flag.StringVar(&s.path, "path", "", "for -op prepared: the method, as /package.Service/Method")
-	flag.StringVar(&s.body, "body", "", "for -op prepared: the request's gRPC frame, in hexadecimal")
 	flag.StringVar(&s.samples, "samples", "", "file for one line per call: scheduled start (ns since 1970) and latency (ns)")
 	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
 	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
@@ -134,9 +130,6 @@ func main() {
 		result = busyConnection(s, connectNow(s)[0])
 	case "large-events":
 		result = largeEvents(s, connectNow(s))
-	case "prepared":
-		call := preparedCall(s)
-		result = measure(s, func() outcome { return drive(s, []*clientv3.Client{nil}, call) })
 	default:
 		clients := connectNow(s)
 		call := prepare(s, clients[0])
@@ -286,14 +279,6 @@ func prepare(s settings, first *clientv3.Client) operation {
 			k := drawn(n)
 			present := clientv3.Compare(clientv3.CreateRevision(k), ">", 0)
 			_, err := c.Txn(ctx).If(present).Then(clientv3.OpPut(k, value)).Else(clientv3.OpGet(k)).Commit()
-			return err
-		}
-	case "list":
-		return func(ctx context.Context, c *clientv3.Client, n int) error {
-			answer, err := c.Get(ctx, s.prefix, clientv3.WithPrefix())
-			if err == nil && len(answer.Kvs) != s.keys {
-				return fmt.Errorf("listed %d keys instead of %d", len(answer.Kvs), s.keys)
-			}
 			return err
 		}
 	case "relist":
