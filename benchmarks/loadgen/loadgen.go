@@ -86,7 +86,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -279,6 +279,14 @@ func prepare(s settings, first *clientv3.Client) operation {
 			k := drawn(n)
 			present := clientv3.Compare(clientv3.CreateRevision(k), ">", 0)
 			_, err := c.Txn(ctx).If(present).Then(clientv3.OpPut(k, value)).Else(clientv3.OpGet(k)).Commit()
+			return err
+		}
+	case "list":
+		return func(ctx context.Context, c *clientv3.Client, n int) error {
+			answer, err := c.Get(ctx, s.prefix, clientv3.WithPrefix())
+			if err == nil && len(answer.Kvs) != s.keys {
+				return fmt.Errorf("listed %d keys instead of %d", len(answer.Kvs), s.keys)
+			}
 			return err
 		}
 	case "relist":
