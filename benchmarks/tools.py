@@ -33,19 +33,19 @@ class ToolMissing(Exception):
 
 @dataclass(frozen=True)
 class Load:
-    """The result of a load generator.
+    """The result of `loadgen`.
 
     `operations` is the number of calls, or of events in a watch fan-out.
     """
 
     operations: int
     rate: float
-    p50_ms: float | None = None
-    p99_ms: float | None = None
-    p999_ms: float | None = None
-    failed: int = 0
-    client_cpu_s: float = 0
-    server_cpu_start_s: float = 0
+    p50_ms: float
+    p99_ms: float
+    p999_ms: float
+    failed: int
+    client_cpu_s: float
+    server_cpu_start_s: float
     """The processor time that the servers had used before the first call, if their process IDs were given."""
 
 

@@ -19,7 +19,7 @@ class Medians:
     offered: float
     rate: float
     cpu_us: float
-    p99_ms: float | None
+    p99_ms: float
 
 
 @dataclass(frozen=True)
@@ -34,14 +34,12 @@ class Comparison:
         return self.medians[role][HIGHEST]
 
     def p99_at_half(self, role: str) -> float:
-        p99_ms = self.medians[role][HALF].p99_ms
-        assert p99_ms is not None, f"{self.name} has no latency"
-        return p99_ms
+        return self.medians[role][HALF].p99_ms
 
     def curve(self, role: str) -> list[tuple[float, float]]:
         """Return the offered rates with their p99, in rising order."""
         points = (one for load, one in self.medians[role].items() if load != HIGHEST)
-        return sorted((one.offered, one.p99_ms) for one in points if one.p99_ms is not None)
+        return sorted((one.offered, one.p99_ms) for one in points)
 
     @property
     def ratio(self) -> float:
@@ -77,14 +75,12 @@ def compare(result: dict[str, Any]) -> list[Comparison]:
 
 
 def _best(one: Medians, other: Medians) -> Medians:
-    p99_ms = min((each.p99_ms for each in (one, other) if each.p99_ms is not None), default=None)
     faster = max(one, other, key=lambda each: each.rate)
-    return replace(faster, cpu_us=min(one.cpu_us, other.cpu_us), p99_ms=p99_ms)
+    return replace(faster, cpu_us=min(one.cpu_us, other.cpu_us), p99_ms=min(one.p99_ms, other.p99_ms))
 
 
 def _medians(samples: list[dict[str, Any]]) -> Medians:
     def of(name: str) -> float:
         return float(median(sample[name] for sample in samples))
 
-    p99_ms = None if samples[0]["p99_ms"] is None else of("p99_ms")
-    return Medians(of("offered"), of("rate"), of("cpu_us"), p99_ms)
+    return Medians(of("offered"), of("rate"), of("cpu_us"), of("p99_ms"))
