@@ -16,7 +16,7 @@ PUT, GET = cases.PUT_100.name, cases.GET_100.name
 
 def samples(case, role, rate, cpu_us, p99_by_load):
     """Return what one round records for one server. The reference's highest rate is taken as 1,000."""
-    common = {"setup": "one", "case": case, "role": role, "rate": rate, "cpu_us": cpu_us}
+    common = {"setup": "one", "case": case, "role": role, "server": role, "rate": rate, "cpu_us": cpu_us}
     loads = {HIGHEST: 100} | p99_by_load
     return [common | {"load": load, "offered": 1000 * load, "p99_ms": p99} for load, p99 in loads.items()]
 

@@ -61,7 +61,7 @@ def compare(result: dict[str, Any]) -> list[Comparison]:
     for one_round in result["rounds"]:
         for sample in one_round["samples"]:
             case = runs.setdefault((sample["setup"], sample["case"]), defaultdict(list))
-            case[sample["role"], sample["load"], sample.get("server", "")].append(sample)
+            case[sample["role"], sample["load"], sample["server"]].append(sample)
     comparisons = []
     for key, case in runs.items():
         medians: dict[str, dict[float, Medians]] = {role: {} for role in ROLES}
