@@ -5,7 +5,6 @@ This does not use `etcdpy.client.paging`, because the end of the range also chan
 
 from __future__ import annotations
 
-from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import FIRST_KEY, prefix_end
@@ -47,9 +46,14 @@ def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequenc
             last = response.kvs[-1].key
             start = last + b"\0"
             if response.count > RANGE_KEYS_MAX:
-                shared = len(commonprefix([response.kvs[0].key, last]))  # noqa: RUF071 - keys are not paths
+                shared = _shared_length(response.kvs[0].key, last)
                 width = min(max(shared, width + 1), len(last), NAME_BYTES_MAX)
         elif end == final_end:
             return
         else:
             start, width = end, width - 1
+
+
+def _shared_length(first: bytes, last: bytes) -> int:
+    """Return the length of the common prefix of two keys, of which `first` does not sort after `last`."""
+    return next((index for index, byte in enumerate(first) if byte != last[index]), len(first))
