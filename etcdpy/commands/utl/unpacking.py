@@ -44,7 +44,7 @@ ZSTD_WINDOW_LOG_MAX: Final = 31  # needed for files written by `zstd --long=31`
 ZIP_MAGICS: Final = (b"PK\x03\x04", b"PK\x05\x06")
 TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
 TAR_BLOCK_BYTES: Final = 512
-TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` reads long names and pax attributes in one piece
+TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` keeps long names and pax attributes in memory
 PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
 # Unpacking must leave this many bytes or this fraction of the volume free, whichever is smaller.
 KEPT_BYTES, KEPT_SHARE = 256 << 20, 0.05
@@ -231,15 +231,24 @@ class _Unpacker:
 
 
 class _TarFile:
-    """A file wrapper that caps read sizes. Otherwise `tarfile` would load a header of any declared size."""
+    """A file wrapper that caps the size of a header. Otherwise `tarfile` would load any declared size.
+
+    Newer Pythons read a header in pieces, so reads are added up until the next seek or header block.
+    """
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
+        self._read_bytes = 0
+        self.tell, self.seekable = file.tell, file.seekable
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        self._read_bytes = 0
+        return self._file.seek(offset, whence)
 
     def read(self, size: int) -> bytes:
-        if not 0 <= size <= TAR_HEADER_BYTES_MAX:
-            raise ValueError(f"a header declares {size} bytes")
+        self._read_bytes = self._read_bytes + size if size > TAR_BLOCK_BYTES else size
+        if not 0 <= self._read_bytes <= TAR_HEADER_BYTES_MAX:
+            raise ValueError(f"a header's size is not between 0 and {TAR_HEADER_BYTES_MAX >> 20} MiB")
         return self._file.read(size)
 
 

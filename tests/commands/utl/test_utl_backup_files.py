@@ -223,13 +223,19 @@ def test_unpacking_leaves_room_on_the_volume(sample, utl, monkeypatch):
 def test_huge_declared_sizes_are_refused(utl, monkeypatch):
     pax = tarfile.TarInfo("pax")
     pax.type, pax.size = tarfile.XHDTYPE, 4 << 30
-    assert "a header declares 4294967296 bytes" in refusal(utl, pax.tobuf() + bytes(2048), *RESTORE)
+    assert "size is not between 0 and 16 MiB" in refusal(utl, pax.tobuf() + bytes(17 << 20), *RESTORE)
 
     def lack_memory(*_):
         raise MemoryError  # as for a dictionary of 4 GB under a limit
 
     monkeypatch.setattr(lzma.LZMAFile, "read", lack_memory)
     assert "its xz data needs too much memory" in refusal(utl, lzma.compress(b"", preset=0), *RESTORE)
+
+
+def test_file_in_an_archive_may_be_larger_than_a_header(sample, utl):
+    padded = gzip.compress(sample["snapshot"]) + bytes(2 * unpacking.TAR_HEADER_BYTES_MAX)
+    (utl.directory / "file").write_bytes(tar({"etcd.gz": padded}))
+    assert utl.run_ok("hashkv", "file") == sample["hashkv"]
 
 
 def test_archive_with_two_snapshots_is_refused(sample, utl):
