@@ -66,7 +66,7 @@ def test_each_attack_gets_all_its_arguments():
 def test_memory_does_not_grow_with_repeated_attacks(
     under_attack: AttackedServer, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """If the memory grows with each round, there is a leak."""
+    """A leak raises the lowest memory of a round. A single value depends on the attack before it."""
     seed = request.config.getoption("--seed")
     deadline = time.monotonic() + request.config.getoption("--seconds")
     rng = random.Random(seed)
@@ -74,9 +74,8 @@ def test_memory_does_not_grow_with_repeated_attacks(
     memory: list[float] = []
     while time.monotonic() < deadline or len(memory) < 2:
         rng.shuffle(order)
+        samples = []
         for number, attack in enumerate(order):
-            if time.monotonic() > deadline and len(memory) >= 2:
-                break
             if "tmp_path" in inspect.signature(attack.test).parameters:
                 directory = tmp_path / f"{len(memory)}-{number}"
                 directory.mkdir()
@@ -84,6 +83,7 @@ def test_memory_does_not_grow_with_repeated_attacks(
             LOG.info("%s", attack)
             attack.test(under_attack=under_attack, **attack.arguments)
             under_attack.compact()
-        memory.append(under_attack.memory_bytes)
+            samples.append(under_attack.memory_bytes)
+        memory.append(min(samples))
         LOG.info("round %d: %.0f MB", len(memory), memory[-1] / 1e6)
-    assert memory[-1] < memory[0] + GROWTH_BYTES_MAX, memory
+    assert memory[-1] < memory[0] + GROWTH_BYTES_MAX, str(memory)
