@@ -44,12 +44,13 @@ def test_a_store_that_fails_and_returns(candidate, tmp_path, ctl, monkeypatch):
         archive.rename(away)
         archive.write_text("not a directory")
         client.put("key", "2")
-        report = wait_for(stage, arguments, lambda one: about_backup(one) == {"backup-lags"})
+        expected = {"backup-lags", "backup-lost-files"}
+        report = wait_for(stage, arguments, lambda one: about_backup(one) == expected)
         assert report["unarchived_age_seconds"] > 0
 
         archive.unlink()
         away.rename(archive)
-        assert about_backup(wait_for(stage, arguments, reaches(3))) == set()
+        assert about_backup(wait_for(stage, arguments, reaches(3))) == {"backup-lost-files"}
 
 
 @pytest.mark.external
