@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 PASSWORD = "a-secret-of-root"
 # Without it, a member is added only when the others have been connected for five seconds.
 NO_DELAY = "--strict-reconfig-check=false"
-# A member that kills itself when it has logged a message.
+# A member that kills itself when it has logged one of some messages, separated by `|`.
 KILLED_AT = """
 import os, signal, sys
 from etcdpy.commands import cli
@@ -33,7 +33,7 @@ from etcdpy.config.logs.logger import Logger
 write = Logger._write
 def write_and_die(self, level, message, fields):
     write(self, level, message, fields)
-    if message.startswith(sys.argv[1]):
+    if message.startswith(tuple(sys.argv[1].split("|"))):
         flush_all()
         os.kill(os.getpid(), signal.SIGKILL)
 Logger._write = write_and_die

@@ -79,9 +79,9 @@ def test_survivor_that_is_cut_off_prevents_the_founding(cluster):
 
 @slow
 @pytest.mark.parametrize("killed", [1, 2])
-@pytest.mark.parametrize("step", [FOUNDING, "created member", "now serving peer"])
+@pytest.mark.parametrize("step", [f"{FOUNDING}|joining the cluster", "created member", "now serving peer"])
 def test_founders_are_killed(cluster, step, killed):
-    """The first one that dies may keep the others from founding, so each is restarted when it has ended."""
+    """A founder that is later than the others joins them. Each is restarted when it has ended."""
     dying = cluster.members[:killed]
     start(cluster, *dying, command=killed_at(step))
     start(cluster, *cluster.members[killed:])
@@ -95,7 +95,7 @@ def test_founders_are_killed(cluster, step, killed):
         return all("ready to serve" in cluster.log(member) for member in cluster.members)
 
     eventually(restart_the_dead, 60)
-    assert len(pending) < killed
+    assert not pending
     first, second, third = map(cluster.voters, cluster.members)
     assert first == second == third
     assert len(first) == 3
