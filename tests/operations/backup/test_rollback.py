@@ -52,6 +52,7 @@ FIRST_GROUP = (
     "test_an_interrupted_run_continues_with_its_command",
     "test_a_command_that_ends_before_its_watch_begins_leaves_no_thread",
     "test_the_end_of_the_watch_is_no_failed_connection",
+    "test_many_small_changes_are_watched_without_fragments",
 )
 
 
@@ -342,6 +343,25 @@ def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, mon
     assert scene.json(scene.put(a="old"), "--yes")["transactions"] == 0
     assert "rollback-watch" not in [thread.name for thread in threading.enumerate()]
     assert len(streams_opened) == 1
+
+
+@pytest.mark.parametrize(
+    ("size", "flags", "fragment"), [(1, (), False), (2000, (), True), (1, ("--max-recv-bytes=99999",), True)]
+)
+def test_many_small_changes_are_watched_without_fragments(scene, monkeypatch, size, flags, fragment):
+    """etcd would be silent for minutes while it makes them."""
+    requests, watch_class = [], plan_watch.ResumingWatch
+
+    def new_watch(client, request, **options):
+        requests.append(request)
+        return watch_class(client, request, **options)
+
+    monkeypatch.setattr(plan_watch, "ResumingWatch", new_watch)
+    monkeypatch.setattr(plan_watch, "SMALL_CHANGES_MAX", 1)
+    then = scene.put(a="x" * size, b="x" * size)
+    scene.clear()
+    scene.json(then, "--yes", *flags)
+    assert (len(scene.keys), [one.fragment for one in requests]) == (2, [fragment])
 
 
 def test_the_end_of_the_watch_is_no_failed_connection(scene, monkeypatch):

@@ -15,6 +15,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, Self
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
+from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -32,6 +33,9 @@ PROGRESS_INTERVAL_S: Final = 0.1
 OVERTAKEN_S: Final = 0.3
 # Minimum wait before a watch counts as stalled. This gives keepalive time to disconnect from a frozen member.
 SILENCE_S_MIN: Final = 30.0
+# Fragments save memory, but etcd's time for one grows with the square of its events, up to minutes. So a plan
+# with many small changes does without them, unless --max-recv-bytes limits the responses.
+SMALL_CHANGE_BYTES, SMALL_CHANGES_MAX = 1024, 5000
 
 
 class Attempt:
@@ -80,8 +84,12 @@ class PlanWatch:
         self._client = history.client
         self._plan = plan
         selection = history.selection
+        fragment = (
+            plan.count_smaller(SMALL_CHANGE_BYTES) <= SMALL_CHANGES_MAX
+            or history.client.caller.settings.max_message_bytes < RESPONSE_BYTES_MAX
+        )
         request = pb.WatchCreateRequest(
-            key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=True
+            key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
         self._watch = ResumingWatch(history.client, request, renews_token=True)
         self._progress_revision = 0
