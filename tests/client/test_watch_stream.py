@@ -114,6 +114,19 @@ def test_fragments_are_joined_and_incomplete_ones_are_dropped() -> None:
     assert [event.kv.key for event in batch.events] == [b"a", b"b"]
 
 
+def test_fragments_are_requested_only_after_a_response_was_too_large() -> None:
+    stream = ListStream()
+    watch = stream.add(pb.WatchCreateRequest(key=b"k", fragment=True))
+    stream.add(pb.WatchCreateRequest(key=b"whole"))
+    assert [one.fragment for one in stream.connect()] == [False]
+    too_large = error_from_reason("rpc error: code = ResourceExhausted desc = message larger than max")
+    assert stream.can_reopen(too_large)
+    stream.connect()
+    stream.on_response(response(watch.watch_id, 10, created=True))
+    assert [one.create_request.fragment for one in stream.sent] == [True, False]
+    assert not stream.can_reopen(too_large)
+
+
 def test_repeated_events_are_dropped() -> None:
     stream = ListStream()
     watch = open_watch(stream)

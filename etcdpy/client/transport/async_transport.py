@@ -29,6 +29,7 @@ T = TypeVar("T")
 # The error text with which `grpc.aio` reports a write to a stream that has already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"
 _CLOSED_TEXT: Final = "Channel closed!"
+_UNREADABLE_TEXT: Final = "Exception deserializing response!"
 # How long `close` waits for cancelled tasks to remove their lock keys.
 SHIELDED_WAIT_S: Final = 2.0
 
@@ -62,6 +63,9 @@ class AsyncStream(Generic[Request, Response]):
     async def responses(self) -> AsyncIterator[Response]:
         try:
             async for response in self._call:
+                if response is None:  # the blocking channels raise this error themselves
+                    empty = grpc.aio.Metadata()
+                    raise grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, empty, empty, _UNREADABLE_TEXT)
                 yield response
         except asyncio.CancelledError:
             # `grpc.aio` also raises CancelledError when we have cancelled the RPC ourselves.

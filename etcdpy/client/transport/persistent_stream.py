@@ -78,6 +78,14 @@ class PersistentStream(ABC, Generic[Request, Response]):
     def on_failure(self, error: EtcdError) -> None:
         """End all watches or leases with this permanent error, so that no stream is needed anymore."""
 
+    def can_reopen(self, error: EtcdError) -> bool:
+        """Return whether to open a new stream after this error, instead of calling `on_failure`."""
+        if isinstance(error, Closed):
+            return False
+        if is_token_refused(error):
+            return self._can_authenticate()
+        return is_stream_interrupted(error)
+
     # Methods for subclasses.
 
     def ensure_running(self) -> None:
@@ -164,7 +172,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
                 self._stream, self.last_error = None, error
                 if not self.is_needed():
                     continue
-                if error is not None and not self._can_reopen(error):
+                if error is not None and not self.can_reopen(error):
                     self.on_failure(error)
                     continue
             if error is None or not is_token_refused(error):
@@ -213,10 +221,3 @@ class PersistentStream(ABC, Generic[Request, Response]):
     def _discard_token(self, token: str) -> None:
         self._rejected_tokens += 1
         self.caller.discard_token(token)
-
-    def _can_reopen(self, error: EtcdError) -> bool:
-        if isinstance(error, Closed):
-            return False
-        if is_token_refused(error):
-            return self._can_authenticate()
-        return is_stream_interrupted(error)

@@ -4,6 +4,9 @@ A watch records the first revision that it has not delivered yet. On a new strea
 revision, so no event is lost. Older events are dropped, so none is duplicated. This works because a server
 never splits the events of one revision over several responses, except as fragments, which are joined here.
 
+Fragments are requested only after a response was too large. etcd needs quadratic time to make them: minutes
+for the deletion of 100,000 keys, during which the stream is silent.
+
 A member uses the watch ids that we choose, and answers create requests in order. etcd's gRPC proxy assigns
 its own ids and can answer out of order. Therefore only one create request is in flight until the first
 response shows that the server uses our ids.
@@ -43,6 +46,8 @@ if TYPE_CHECKING:
 # consumer has caught up.
 BUFFERED_EVENTS_MAX: Final = 50_000
 _PROGRESS_ID: Final = -1
+# The errors for a response that exceeds a limit of gRPC, and for one that protobuf cannot read (2 GiB).
+_TOO_LARGE: Final = (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.INTERNAL)
 # Matches a gRPC status as Go formats it in the `cancel_reason` of a watch.
 _STATUS: Final = re.compile(r"rpc error: code = (\w+) desc = (.*)", re.DOTALL)
 _CODES: Final = {code.name.replace("_", "").lower(): code for code in grpc.StatusCode}
@@ -113,6 +118,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._keeps_ids: bool | None = None
         """Whether the server keeps the watch ids that we choose; None until it has created a watch."""
         self._last_id = 0
+        self._needs_fragments = False
 
     # Methods for `BaseWatch`.
 
@@ -171,6 +177,12 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             if watch.stage is not Stage.PAUSED:
                 self._send_create(watch)
 
+    def can_reopen(self, error: EtcdError) -> bool:
+        if error.code in _TOO_LARGE and not self._needs_fragments:
+            self._needs_fragments = True
+            return True
+        return super().can_reopen(error)
+
     def on_failure(self, error: EtcdError) -> None:
         for watch in list(self._watches):
             self._end_watch(watch, error)
@@ -215,6 +227,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             request = pb.WatchCreateRequest()
             request.CopyFrom(watch.request)
             request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
+            request.fragment &= self._needs_fragments
             self._creating.append(watch)
             self.send(pb.WatchRequest(create_request=request))
 
