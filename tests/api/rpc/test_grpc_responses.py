@@ -186,6 +186,15 @@ def test_too_long_response_fails_only_its_call(
     assert (code, text.partition("(")[0]) == (8, "trying to send message larger than max ")
 
 
+def test_too_long_message_ends_only_its_stream(stream: MemoryClient, service: Service) -> None:
+    """A watch gets such a message for a large deletion with previous values."""
+    service.call.send(b"earlier")
+    service.call.send_parts([bytes(1 << 20)] * 4096)
+    stream.flush()
+    response = stream.response(1)
+    assert (response.messages, response.status[0], service.events) == ([b"earlier"], 8, ["cancel"])
+
+
 @pytest.mark.parametrize("end", ["finish", "fail"])
 def test_incomplete_long_reply_resets_the_stream(stream: MemoryClient, service: Service, end: str) -> None:
     """If trailers followed, some clients would treat the incomplete message as complete."""

@@ -634,10 +634,13 @@ class Http2Call(Call):
         """Add a stream message to the current batch without joining its parts."""
         if self._closed:
             return
+        size = sum(map(len, parts))
+        if size > REPLY_BYTES_MAX:
+            self.abort(reply_too_large(size))
+            return
         batch = self._batch
         if batch is None:
             batch = self._start_batch()
-        size = sum(map(len, parts))
         self.counts.extra_pieces += len(parts) - 1
         batch += (b"\0" + size.to_bytes(4, "big"), *parts)
         self._batch_bytes += size + PREFIX_BYTES
