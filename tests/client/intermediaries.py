@@ -37,7 +37,10 @@ LIMITS = {
             "test_view_outlives_its_token_and_its_permission",
         ],
         "keeps streams open when the member stops": ["test_list_does_not_mix_two_histories"],
-        "never sends fragments": ["test_fragmented_revision_appears_at_once"],
+        "never sends fragments": [
+            "test_revision_above_a_limit_arrives_in_fragments",
+            "test_limit_does_not_interrupt_other_watches",
+        ],
         "drops status codes": ["test_error_has_code_and_text"],
         "lists itself as the only member": ["test_learner_is_added_updated_and_removed"],
     },

@@ -6,7 +6,6 @@ import asyncio
 import json
 import queue
 import threading
-from dataclasses import replace
 
 import pytest
 
@@ -22,18 +21,15 @@ from etcdpy.client import (
     between,
     op,
     prefix,
-    rpcs,
 )
 from etcdpy.client.view import changes as view_changes
 from etcdpy.client.view import follower as view_follower
 from etcdpy.client.view import session as view_session
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 from tests.client.loop_thread import unwrapped
 from tests.support.waiting import eventually
 
 WAIT_S = 30
-LIMIT_BYTES = 2_500_000
 
 
 @pytest.fixture
@@ -331,21 +327,7 @@ def test_text_keys(client):
         assert [one.key for one in changes.next(WAIT_S)] == ["a/é", "a/new"]
 
 
-class LimitedResponse:
-    """Stands in for protobuf's limit of 2 GiB."""
-
-    @staticmethod
-    def FromString(data):
-        return pb.WatchResponse.FromString(data if len(data) < LIMIT_BYTES else b"\xff")
-
-
-@pytest.mark.parametrize("limit", ["grpc", "protobuf"])
-def test_fragmented_revision_appears_at_once(client, connect_running, monkeypatch, limit):
-    if limit == "grpc":
-        client = connect_running(client.endpoints, settings=Settings(max_message_bytes=LIMIT_BYTES))
-    else:
-        monkeypatch.setattr(rpcs, "WATCH", replace(rpcs.WATCH, response=LimitedResponse))
-        client = connect_running(client.endpoints)
+def test_fragmented_revision_appears_at_once(client):
     # A response is split at 2 MiB, and a deletion has only its key.
     keys = [f"a/{number:0500000}" for number in range(6)]
     for key in keys:
@@ -354,16 +336,6 @@ def test_fragmented_revision_appears_at_once(client, connect_running, monkeypatc
         client.delete(prefix("a/"))
         found = changes.next(WAIT_S)
     assert (len(found.changes), len(found.snapshot)) == (len(keys), 0)
-
-
-@pytest.mark.slow
-def test_large_deletion_appears(client):
-    """With fragments, etcd 3.7 would need minutes for it."""
-    for first in range(0, 40_000, 125):
-        client.txn(then=[op.put(f"a/{number:060}", "") for number in range(first, first + 125)])
-    with client.view(prefix("a/")) as view, view.changes() as changes:
-        client.delete(prefix("a/"))
-        assert len(changes.next(WAIT_S).changes) == 40_000
 
 
 def test_pages_fit_the_limit_of_responses(blocking):

@@ -119,6 +119,8 @@ def test_fragments_are_requested_only_after_a_response_was_too_large() -> None:
     watch = stream.add(pb.WatchCreateRequest(key=b"k", fragment=True))
     stream.add(pb.WatchCreateRequest(key=b"whole"))
     assert [one.fragment for one in stream.connect()] == [False]
+    assert stream.can_reopen(error_from_reason("rpc error: code = Internal desc = Received RST_STREAM"))
+    assert [one.fragment for one in stream.connect()] == [False]
     too_large = error_from_reason("rpc error: code = ResourceExhausted desc = message larger than max")
     assert stream.can_reopen(too_large)
     stream.connect()

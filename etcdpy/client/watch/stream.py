@@ -4,8 +4,8 @@ A watch records the first revision that it has not delivered yet. On a new strea
 revision, so no event is lost. Older events are dropped, so none is duplicated. This works because a server
 never splits the events of one revision over several responses, except as fragments, which are joined here.
 
-Fragments are requested only after a response was too large. etcd needs quadratic time to make them: minutes
-for the deletion of 100,000 keys, during which the stream is silent.
+etcd needs quadratic time to make fragments: minutes for the deletion of 100,000 keys, during which the stream
+is silent. So they are requested only if the user limits responses, or after one has exceeded 2 GiB.
 
 A member uses the watch ids that we choose, and answers create requests in order. etcd's gRPC proxy assigns
 its own ids and can answer out of order. Therefore only one create request is in flight until the first
@@ -38,6 +38,7 @@ from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from etcdpy.client.namespace import Namespace
+    from etcdpy.client.settings import Settings
     from etcdpy.client.transport import Condition
     from etcdpy.client.transport.caller import Caller
     from etcdpy.proto import kv_pb2
@@ -46,8 +47,10 @@ if TYPE_CHECKING:
 # consumer has caught up.
 BUFFERED_EVENTS_MAX: Final = 50_000
 _PROGRESS_ID: Final = -1
-# The errors for a response that exceeds a limit of gRPC, and for one that protobuf cannot read (2 GiB).
-_TOO_LARGE: Final = (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.INTERNAL)
+# The errors of gRPC and of protobuf for a response that is too large.
+_TOO_LARGE: Final = re.compile(
+    "message larger than max|message too large|exception deserializing", re.IGNORECASE
+)
 # Matches a gRPC status as Go formats it in the `cancel_reason` of a watch.
 _STATUS: Final = re.compile(r"rpc error: code = (\w+) desc = (.*)", re.DOTALL)
 _CODES: Final = {code.name.replace("_", "").lower(): code for code in grpc.StatusCode}
@@ -118,7 +121,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._keeps_ids: bool | None = None
         """Whether the server keeps the watch ids that we choose; None until it has created a watch."""
         self._last_id = 0
-        self._needs_fragments = False
+        self._needs_fragments = limits_responses(caller.settings)
 
     # Methods for `BaseWatch`.
 
@@ -178,10 +181,10 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
                 self._send_create(watch)
 
     def can_reopen(self, error: EtcdError) -> bool:
-        if error.code in _TOO_LARGE and not self._needs_fragments:
-            self._needs_fragments = True
-            return True
-        return super().can_reopen(error)
+        if not _TOO_LARGE.search(error.text):
+            return super().can_reopen(error)
+        had_fragments, self._needs_fragments = self._needs_fragments, True
+        return not had_fragments
 
     def on_failure(self, error: EtcdError) -> None:
         for watch in list(self._watches):
@@ -331,6 +334,11 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             self._send_cancel(watch)
             watch.stage = Stage.PAUSED
         watch.changed.notify()
+
+
+def limits_responses(settings: Settings) -> bool:
+    """Return whether the settings allow smaller responses than protobuf does."""
+    return 0 <= settings.max_message_bytes < 2**31 - 1
 
 
 def error_from_reason(text: str) -> EtcdError:

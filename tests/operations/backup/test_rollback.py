@@ -346,9 +346,15 @@ def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, mon
 
 
 @pytest.mark.parametrize(
-    ("size", "flags", "fragment"), [(1, (), False), (2000, (), True), (1, ("--max-recv-bytes=99999",), True)]
+    ("sizes", "flags", "fragment"),
+    [
+        ((1, 1, 2000), (), False),
+        ((1, 2000), (), True),
+        ((1, 1, 4000), (), True),
+        ((1, 1), ("--max-recv-bytes=99999",), True),
+    ],
 )
-def test_many_small_changes_are_watched_without_fragments(scene, monkeypatch, size, flags, fragment):
+def test_many_small_changes_are_watched_without_fragments(scene, monkeypatch, sizes, flags, fragment):
     """etcd would be silent for minutes while it makes them."""
     requests, watch_class = [], plan_watch.ResumingWatch
 
@@ -358,10 +364,11 @@ def test_many_small_changes_are_watched_without_fragments(scene, monkeypatch, si
 
     monkeypatch.setattr(plan_watch, "ResumingWatch", new_watch)
     monkeypatch.setattr(plan_watch, "SMALL_CHANGES_MAX", 1)
-    then = scene.put(a="x" * size, b="x" * size)
+    monkeypatch.setattr(plan_watch, "LARGE_CHANGES_BYTES_MAX", 3000)
+    then = scene.put({f"k{number}": "x" * size for number, size in enumerate(sizes)})
     scene.clear()
     scene.json(then, "--yes", *flags)
-    assert (len(scene.keys), [one.fragment for one in requests]) == (2, [fragment])
+    assert (len(scene.keys), [one.fragment for one in requests]) == (len(sizes), [fragment])
 
 
 def test_the_end_of_the_watch_is_no_failed_connection(scene, monkeypatch):

@@ -130,12 +130,6 @@ class Plan:
         query = "SELECT key FROM changes WHERE state = ? AND action = coalesce(?, action) ORDER BY id"
         return (key for (key,) in self._database.execute(query, (state, action)))
 
-    def count_smaller(self, size: int) -> int:
-        """Return the number of changes whose encoded size is below `size`, in any state."""
-        return int(
-            self._database.execute("SELECT count(*) FROM changes WHERE size < ?", (size,)).fetchone()[0]
-        )
-
     def count(self, state: KeyState, action: WriteKind | None = None) -> int:
         """Return the number of keys in the given state, optionally filtered by `action`."""
         query = "SELECT count(*) FROM changes WHERE state = ? AND action = coalesce(?, action)"

@@ -15,7 +15,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, Self
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
-from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX
+from etcdpy.client.watch.stream import limits_responses
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -33,9 +33,10 @@ PROGRESS_INTERVAL_S: Final = 0.1
 OVERTAKEN_S: Final = 0.3
 # Minimum wait before a watch counts as stalled. This gives keepalive time to disconnect from a frozen member.
 SILENCE_S_MIN: Final = 30.0
-# Fragments save memory, but etcd's time for one grows with the square of its events, up to minutes. So a plan
-# with many small changes does without them, unless --max-recv-bytes limits the responses.
-SMALL_CHANGE_BYTES, SMALL_CHANGES_MAX = 1024, 5000
+# The limits of `_needs_fragments`.
+SMALL_CHANGE_BYTES: Final = 1024
+SMALL_CHANGES_MAX: Final = 5000
+LARGE_CHANGES_BYTES_MAX: Final = 64 << 20
 
 
 class Attempt:
@@ -84,10 +85,7 @@ class PlanWatch:
         self._client = history.client
         self._plan = plan
         selection = history.selection
-        fragment = (
-            plan.count_smaller(SMALL_CHANGE_BYTES) <= SMALL_CHANGES_MAX
-            or history.client.caller.settings.max_message_bytes < RESPONSE_BYTES_MAX
-        )
+        fragment = limits_responses(history.client.caller.settings) or _needs_fragments(plan)
         request = pb.WatchCreateRequest(
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
@@ -166,3 +164,18 @@ class PlanWatch:
             self._last_event_at = time.monotonic()
         else:
             self._progress_revision = response.header.revision
+
+
+def _needs_fragments(plan: Plan) -> bool:
+    """Return whether to watch with fragments, which save memory.
+
+    etcd's time for a fragment grows with the square of its events, up to minutes. So a plan with many small
+    changes does without them, unless it also has many bytes in large ones.
+    """
+    small_changes = large_bytes = 0
+    for size in plan.pending_sizes():
+        if size < SMALL_CHANGE_BYTES:
+            small_changes += 1
+        else:
+            large_bytes += size
+    return small_changes <= SMALL_CHANGES_MAX or large_bytes > LARGE_CHANGES_BYTES_MAX
