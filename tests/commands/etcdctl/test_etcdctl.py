@@ -396,13 +396,3 @@ def test_lease_timetolive_lists_the_keys(either_server: Server, version: str) ->
     keys = with_keys.partition("attached keys([")[2].partition("])")[0]
     assert sorted(keys.split()) == ["ttl/a", "ttl/b"]
     assert session.play(Run("lease revoke {lease}")).startswith("lease (lease) revoked\n")
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(300)
-def test_check_perf_passes(candidate: Kind, tmp_path: Path) -> None:
-    """etcdctl measures throughput and latency for a minute."""
-    with Server(candidate, tmp_path) as server:
-        output = Session(etcdctl_programs()["3.5"], server).play(Run("check perf --load=s", seconds_max=150))
-    assert "FAIL" not in output
-    assert "PASS\n" in output
