@@ -265,7 +265,11 @@ def test_images_and_volumes_of_a_release(release: str, project: Clone) -> None:
     project.run("echo ETCDPY_PUBLISH_IP=127.0.0.1 >.env")
     project.run("docker compose --env-file=.env --file=old/docker-compose.yml --file=image.json up --wait")
     project.put("kept")
-    project.run(f"COMPOSE_FILE=docker-compose.yml:image.json {UPDATE}")
+    with_old_image = f"COMPOSE_FILE=docker-compose.yml:image.json {UPDATE}"
+    if release == "71f7abd":  # its health check is in its compose file
+        assert "m1 has no health check" in project.attempt(with_old_image).stderr
+    else:
+        project.run(with_old_image)
     project.check_members()
     # One member of this release replaces itself among those of the old one.
     project.run(f"docker compose down --volumes m3; {REPAIR}")
