@@ -7,6 +7,7 @@ on which it listens and the directories of data and certificates are not those o
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 import shutil
 import subprocess
@@ -24,6 +25,8 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+# The ports are fixed, so test processes that run at the same time need different addresses.
+SUBNET = f"127.{1 + os.getpid() // 256 % 254}.{os.getpid() % 256}"
 # Runs a program with another /etc/hosts.
 WITH_HOSTS = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"')
 
@@ -127,7 +130,7 @@ class Pod:
 
 @contextlib.contextmanager
 def prepared_pods(directory: Path, count: int = PODS) -> Iterator[list[Pod]]:
-    made = [Pod(f"etcd-{number}", f"127.0.83.{number + 1}", directory) for number in range(count)]
+    made = [Pod(f"etcd-{number}", f"{SUBNET}.{number + 1}", directory) for number in range(count)]
     write_hosts(directory, made, made[2].address)
     write_certificates(directory / "pki")
     subprocess.run([ETCDPYUTL, "link", directory / "bin"], check=True)
