@@ -327,7 +327,8 @@ def test_text_keys(client):
         assert [one.key for one in changes.next(WAIT_S)] == ["a/é", "a/new"]
 
 
-def test_fragmented_revision_appears_at_once(client):
+def test_fragmented_revision_appears_at_once(client, connect_running, caplog):
+    client = connect_running(client.endpoints, settings=Settings(max_message_bytes=2_500_000))
     # A response is split at 2 MiB, and a deletion has only its key.
     keys = [f"a/{number:0500000}" for number in range(6)]
     for key in keys:
@@ -336,6 +337,7 @@ def test_fragmented_revision_appears_at_once(client):
         client.delete(prefix("a/"))
         found = changes.next(WAIT_S)
     assert (len(found.changes), len(found.snapshot)) == (len(keys), 0)
+    assert "not connected" not in caplog.text
 
 
 def test_pages_fit_the_limit_of_responses(blocking):
