@@ -63,6 +63,14 @@ def test_tables_have_medians_and_what_follows_from_them(result):
     ]
 
 
+def test_ratio_compares_rates_of_the_same_round(result):
+    for one, etcd, etcdpy in zip(result["rounds"], (1000, 2000, 4000), (4000, 3000, 6000), strict=True):
+        one["samples"] = samples(PUT, REFERENCE, etcd, 1, {HALF: 1}) + samples(
+            PUT, CANDIDATE, etcdpy, 1, {HALF: 1}
+        )
+    assert [one.ratio for one in compare(result)] == [1.5]
+
+
 def test_case_that_failed_in_most_rounds_is_left_out_and_reported(result):
     for one in result["rounds"][:2]:
         del one["samples"][0]

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass, replace
 from statistics import median
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 REFERENCE, CANDIDATE = ROLES = "reference", "candidate"
 # The `load` of a sample is its offered rate as a multiple of the reference's highest rate, or `HIGHEST`.
@@ -24,11 +27,12 @@ class Medians:
 
 @dataclass(frozen=True)
 class Comparison:
-    """One case. `medians` has for each role the figures by load."""
+    """One case. `medians` has for each role the figures by load. `ratio` is the median of the rounds' own."""
 
     setup: str
     name: str
     medians: dict[str, dict[float, Medians]]
+    ratio: float
 
     def highest(self, role: str) -> Medians:
         return self.medians[role][HIGHEST]
@@ -40,10 +44,6 @@ class Comparison:
         """Return the offered rates with their p99, in rising order."""
         points = (one for load, one in self.medians[role].items() if load != HIGHEST)
         return sorted((one.offered, one.p99_ms) for one in points)
-
-    @property
-    def ratio(self) -> float:
-        return self.highest(CANDIDATE).rate / self.highest(REFERENCE).rate
 
     @property
     def cores(self) -> float:
@@ -70,8 +70,19 @@ def compare(result: dict[str, Any]) -> list[Comparison]:
                 found = _medians(samples)
                 medians[role][load] = _best(found, medians[role].get(load, found))
         if all(HIGHEST in loads and HALF in loads for loads in medians.values()):
-            comparisons.append(Comparison(*key, medians))
+            comparisons.append(Comparison(*key, medians, median(_ratios(result, key))))
     return comparisons
+
+
+def _ratios(result: dict[str, Any], key: tuple[str, str]) -> Iterator[float]:
+    """Yield the ratio of the highest rates in each round, because the machine's speed varies."""
+    for one_round in result["rounds"]:
+        rates: dict[str, float] = {}
+        for sample in one_round["samples"]:
+            if (sample["setup"], sample["case"]) == key and sample["load"] == HIGHEST:
+                rates[sample["role"]] = max(sample["rate"], rates.get(sample["role"], 0))
+        if len(rates) == len(ROLES):
+            yield rates[CANDIDATE] / rates[REFERENCE]
 
 
 def _best(one: Medians, other: Medians) -> Medians:
