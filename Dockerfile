@@ -1,3 +1,4 @@
+# Newer Pythons are slower for a member (benchmarks/README.md).
 # The build stage has the compiler for the modules that mypyc translates to C.
 FROM python:3.11 AS build
 WORKDIR /src
