@@ -40,6 +40,7 @@ LIMITS = {
         "never sends fragments": [
             "test_revision_above_a_limit_arrives_in_fragments",
             "test_limit_does_not_interrupt_other_watches",
+            "test_previous_values_do_not_interrupt_watches",
             "test_fragmented_revision_appears_at_once",
         ],
         "drops status codes": ["test_error_has_code_and_text"],

@@ -53,6 +53,21 @@ def test_limit_does_not_interrupt_other_watches(connect_running, shared_server):
         assert len(idle.next_batch(WAIT_S).events) == 1
 
 
+def test_previous_values_do_not_interrupt_watches(connect_running, either_server, monkeypatch):
+    """A deletion's previous values can reach protobuf's limit within the default quota."""
+    monkeypatch.setattr(rpcs, "WATCH", replace(rpcs.WATCH, response=LimitedResponse))
+    client = connect_running(either_server.endpoint)
+    for number in range(6):
+        client.put(f"a/{number}", bytes(500_000))
+    with client.watch("idle") as idle, client.watch(prefix("a/"), prev_kv=True) as watch:
+        client.put("other", "")
+        client.compact(client.put("other", "").header.revision)
+        client.delete(prefix("a/"))
+        assert len(watch.next_batch(WAIT_S).events) == 6
+        client.put("idle", "")
+        assert len(idle.next_batch(WAIT_S).events) == 1
+
+
 @pytest.mark.slow
 def test_deletion_of_many_keys_arrives(connect_running, either_server):
     """With fragments, etcd 3.7 would need minutes for it."""

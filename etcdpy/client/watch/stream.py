@@ -5,7 +5,9 @@ revision, so no event is lost. Older events are dropped, so none is duplicated. 
 never splits the events of one revision over several responses, except as fragments, which are joined here.
 
 etcd needs quadratic time to make fragments: minutes for the deletion of 100,000 keys, during which the stream
-is silent. So they are requested only if the user limits responses, or after one has exceeded 2 GiB.
+is silent. So a watch requests them only if its responses can be too large: with previous values, or if the
+user limits responses. Other responses reach protobuf's 2 GiB only if the server's limits are raised. The
+stream is then reopened with fragments. As on any new stream, an idle watch may find its revision compacted.
 
 A member uses the watch ids that we choose, and answers create requests in order. etcd's gRPC proxy assigns
 its own ids and can answer out of order. Therefore only one create request is in flight until the first
@@ -33,7 +35,7 @@ from etcdpy.client.errors import (
     error_from_status,
 )
 from etcdpy.client.transport.persistent_stream import PersistentStream
-from etcdpy.client.transport.retry import is_token_refusal_text
+from etcdpy.client.transport.retry import is_token_refusal_text, may_have_been_applied
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -47,7 +49,7 @@ if TYPE_CHECKING:
 # consumer has caught up.
 BUFFERED_EVENTS_MAX: Final = 50_000
 _PROGRESS_ID: Final = -1
-# The errors of gRPC and of protobuf for a response that is too large.
+# The errors of gRPC and of protobuf for a message that is too large.
 _TOO_LARGE: Final = re.compile(
     "message larger than max|message too large|exception deserializing", re.IGNORECASE
 )
@@ -181,7 +183,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
                 self._send_create(watch)
 
     def can_reopen(self, error: EtcdError) -> bool:
-        if not _TOO_LARGE.search(error.text):
+        if not (_TOO_LARGE.search(error.text) and may_have_been_applied(error)):  # excludes large requests
             return super().can_reopen(error)
         had_fragments, self._needs_fragments = self._needs_fragments, True
         return not had_fragments
@@ -230,7 +232,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             request = pb.WatchCreateRequest()
             request.CopyFrom(watch.request)
             request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
-            request.fragment &= self._needs_fragments
+            request.fragment &= request.prev_kv or self._needs_fragments
             self._creating.append(watch)
             self.send(pb.WatchRequest(create_request=request))
 
