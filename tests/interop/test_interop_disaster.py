@@ -45,9 +45,14 @@ def test_no_write_is_lost_when_all_members_are_killed(tmp_path: Path, releases: 
         assert cluster.ctl("alarm", "list") == ""
 
 
-@pytest.mark.parametrize("releases", [mix("3.7 3.6 ours", slow=True), mix("3.5.1 3.7 ours", slow=True)])
+@pytest.mark.parametrize(
+    "releases", [mix("3.7 3.6 3.6 ours", slow=True), mix("3.5.1 3.5.1 3.7 ours", slow=True)]
+)
 def test_no_write_is_lost_when_members_without_disks_are_replaced(tmp_path: Path, releases: str) -> None:
-    """Each member in turn is killed with its data, removed, and replaced by a new one of its kind."""
+    """Each member in turn is killed with its data, removed, and replaced by a new one of its kind.
+
+    Two members have the oldest release. Without it, the cluster's version would rise, and it could not join.
+    """
     with MixedCluster(tmp_path, kinds_of(releases), ("--strict-reconfig-check=false",)) as cluster:
         with Writers(3, lambda: cluster.endpoints) as writers:
             for number, lost in enumerate(list(cluster.members)):
