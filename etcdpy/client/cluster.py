@@ -17,6 +17,7 @@ from etcdpy.client.errors import DataLoss, EtcdError
 from etcdpy.client.results import Header, header_from
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.foundation.fsync import sync_file, sync_name
+from etcdpy.foundation.private_files import open_private
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -232,8 +233,8 @@ class ClusterCalls(Calls):
     async def save_snapshot(self, path: str | Path) -> int:
         """Save a member's database to a file and return its size in bytes.
 
-        The file appears only when it is complete. Restore it with `etcdutl snapshot restore` or
-        `etcdpyutl snapshot restore`.
+        The file appears only when it is complete, and only its owner can read it. Restore it with
+        `etcdutl snapshot restore` or `etcdpyutl snapshot restore`.
 
         Raises:
             DataLoss: the snapshot does not match its SHA-256 checksum.
@@ -242,7 +243,7 @@ class ClusterCalls(Calls):
         path = Path(path)
         part = path.with_name(path.name + ".part")
         blocking = self._caller.transport.run_blocking
-        file = await blocking(lambda: part.open("wb"))
+        file = await blocking(lambda: open(part, "wb", opener=open_private))  # noqa: SIM115
         try:
             digest, tail, total = hashlib.sha256(), b"", 0
             async for response in self._receive(rpcs.SNAPSHOT, pb.SnapshotRequest()):

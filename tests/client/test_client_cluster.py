@@ -85,6 +85,7 @@ def test_etcdutl_restores_the_snapshot(client: Client, tmp_path: Path) -> None:
     pieces = b"".join(client.snapshot())
     path = tmp_path / "snapshot.db"
     assert client.save_snapshot(path) == path.stat().st_size
+    assert path.stat().st_mode & 0o777 == 0o600
     assert len(pieces) % 512 == 32
     command = [
         reference_program("etcdutl"),

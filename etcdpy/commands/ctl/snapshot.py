@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.fsync import BackgroundSync, sync_file, sync_name
+from etcdpy.foundation.private_files import open_private
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ def save(arguments: Sequence[str], options: Options) -> None:
 
 def _open_temporary_file(temporary_path: str) -> BinaryIO:
     try:
-        return open(temporary_path, "wb")
+        return open(temporary_path, "wb", opener=open_private)
     except OSError as error:
         text = f"could not open {temporary_path} (open {temporary_path}: {(error.strerror or '').lower()})"
         raise CommandError(text, EXIT_INTERRUPTED) from error

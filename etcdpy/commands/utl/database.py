@@ -19,6 +19,7 @@ from etcdpy.commands.commandline.progress import Progress, file_progress
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, explain_unreadable, has_lmdb_magic
 from etcdpy.commands.utl.output import log_info
 from etcdpy.foundation.fsync import sync_file, sync_path
+from etcdpy.foundation.private_files import open_private
 from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.mvcc.compaction import SCHEDULED
@@ -115,7 +116,7 @@ def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None
     # Servers remove leftover files with this prefix when they start.
     staging = path.with_name(f"tmp.{path.name}")
     try:
-        with open_bbolt(path) as reader, staging.open("w+b") as file:
+        with open_bbolt(path) as reader, open(staging, "w+b", opener=open_private) as file:
             buckets = dict(read_contents(reader).buckets)
             if meta is not None:
                 buckets[NAMES[Bucket.META]] = lambda: sorted(meta.items())

@@ -20,6 +20,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Protocol
 
+from etcdpy.foundation.private_files import open_private
+
 DEFAULT, STDERR, STDOUT, JOURNAL = "default", "stderr", "stdout", "systemd/journal"
 MEGABYTE = 1024 * 1024
 DAY_S = 24 * 3600
@@ -228,7 +230,11 @@ def compress(path: Path) -> None:
 
     compressed = path.with_name(path.name + ".gz")
     try:
-        with path.open("rb") as source, gzip.open(compressed, "wb") as target:
+        with (
+            path.open("rb") as source,
+            open(compressed, "wb", opener=open_private) as file,
+            gzip.open(file, "wb") as target,
+        ):
             shutil.copyfileobj(source, target)
         path.unlink()
     except OSError:

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation import fsync
+from etcdpy.foundation.private_files import open_private
 from etcdpy.operations.backup.errors import MissingError, StoreError, UnavailableError
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ class _FileUpload:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._file = open(path, "xb", buffering=0, opener=lambda name, flags: os.open(name, flags, 0o600))  # noqa: SIM115
+        self._file = open(path, "xb", buffering=0, opener=open_private)  # noqa: SIM115
         self._unsynced_bytes = 0
 
     def write(self, data: bytes) -> None:

@@ -249,6 +249,7 @@ def test_backups_are_compressed(tmp_path: Path) -> None:
     sink.close()
     (backup,) = sink.backups()
     assert backup.name.endswith(".log.gz")
+    assert backup.stat().st_mode & 0o777 == 0o600
     assert gzip.decompress(backup.read_bytes()) == b"x" * (1024 * 1024)
 
 

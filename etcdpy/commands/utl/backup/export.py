@@ -14,6 +14,7 @@ from etcdpy.commands.commandline.progress import Progress, file_progress
 from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
 from etcdpy.commands.utl.backup.outcome import bump_to, contents_of, describe_replay, safe_revision
 from etcdpy.foundation.fsync import UNSUPPORTED, sync_file, sync_name
+from etcdpy.foundation.private_files import open_private
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.storage import bolt
 
@@ -60,7 +61,7 @@ def _write_snapshot(replay: Replay, target: Path) -> Path:
         with (
             contents_of(replay) as contents,
             file_progress("Writing the snapshot", path),
-            open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file,
+            open(path, "xb", opener=open_private) as file,
         ):
             bolt.write_snapshot(file, contents.buckets)
             file.flush()
