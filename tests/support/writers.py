@@ -31,14 +31,15 @@ CALL_SECONDS = 1.0
 # Large values get more time, because they are sent to all members and written to their disks.
 BYTES_PER_SECOND = 500_000
 TIMEOUT_SECONDS = 60.0
-# Calls are retried after these errors; others are failures. While the leader changes, etcd also reports
-# dropped proposals, which are retried as well.
+# Calls are retried after these errors; others are failures.
 RETRIED_CODES = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
     grpc.StatusCode.FAILED_PRECONDITION,
     grpc.StatusCode.CANCELLED,
 )
+# etcd sends these with the code UNKNOWN, while the leader changes or the member stops.
+RETRIED_TEXTS = ("raft proposal dropped", "raft: stopped")
 
 
 class Writer(threading.Thread):
@@ -108,7 +109,7 @@ class Writer(threading.Thread):
                 return call(client)
             except grpc.RpcError as error:
                 status = error.code()  # type: ignore[attr-defined] # grpc's errors are calls as well
-                if status not in RETRIED_CODES and "raft proposal dropped" not in str(error):
+                if status not in RETRIED_CODES and not any(text in str(error) for text in RETRIED_TEXTS):
                     self.failures.append(f"{self.key!r}: {error}")
                     return None
                 self.retries += 1
