@@ -248,8 +248,8 @@ class Server:
             await self._become_voter()
         if self.failed.done():
             return
-        if self.root_password and self.is_founder:
-            await self._create_root_user()
+        if self.root_password:
+            await self._enable_authentication()
         await self._listeners.start()
         if self._console is not None:
             self._console.start(self._listeners)
@@ -301,6 +301,16 @@ class Server:
             await asyncio.wait([promotion])
         if not promotion.cancelled():
             promotion.result()
+
+    async def _enable_authentication(self) -> None:
+        """Apply the root password, or warn that the cluster stays open."""
+        if self.is_founder:
+            await self._create_root_user()
+        if not self.member.state.auth.is_enabled:
+            self.log.warn(
+                "a root password is set, but the existing cluster has no authentication",
+                hint="create the user root if it is missing, and run `etcdpyctl auth enable`",
+            )
 
     async def _create_root_user(self) -> None:
         made: asyncio.Future[Exception | None] = self._loop.create_future()

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 SEGMENT_BYTES: Final = 64_000_000
 SEGMENTS_MAX: Final = 5
-# Maximum number of segments that `Log.held_index` can retain (1 GiB).
+# Maximum number of segments that `Log.held_index` can retain (1 GB).
 HELD_SEGMENTS_MAX: Final = 16
 
 # How far the log zero-fills ahead. Linux caches a large write in large pages (folios), and then counts a

@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy import embed
 from etcdpy.commands import container
-from etcdpy.config.logs.logger import Logger
+from etcdpy.config.logs.logger import Logger, open_logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import AuthInfo
 from tests.support.client import Client, Refusal
@@ -185,19 +185,24 @@ def test_root_whose_stored_password_has_a_byte_order_mark_can_log_in(tmp_path: P
 
 def test_interrupted_setup_is_completed_but_disabled_auth_stays_disabled(tmp_path: Path) -> None:
     async def scenario() -> None:
+        path = tmp_path / "log"
+        log = open_logger((str(path),), "warn")
         (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
         server = await embed.start(config, Logger.silent())
         # The state after a crash between the creation of the user and the enabling of auth.
         await propose(server, "auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword="eA=="))
         await propose(server, "auth_user_grant_role", pb.AuthUserGrantRoleRequest(user="root", role="root"))
         await server.stop()
-        server = await embed.start(config, Logger.silent(), root_password="secret")
+        server = await embed.start(config, log, root_password="secret")
         assert server.member.state.auth.is_enabled
+        assert "has no authentication" not in path.read_text()
         await propose(server, "auth_disable", pb.AuthDisableRequest())
         await server.stop()
-        server = await embed.start(config, Logger.silent(), root_password="secret")
+        server = await embed.start(config, log, root_password="secret")
         assert not server.member.state.auth.is_enabled
         await server.stop()
+        log.close()
+        assert "a root password is set, but the existing cluster has no authentication" in path.read_text()
 
     run(scenario())
 
