@@ -1,8 +1,12 @@
 """Creates files that only their owner can read, such as snapshots with all keys and password hashes."""
 
 import os
+from contextlib import suppress
 
 
 def open_private(path: str, flags: int) -> int:
-    """The `opener` of `open` for such a file."""
+    """The `opener` of `open` for such a file. A file that it overwrites is restricted too."""
+    if flags & os.O_TRUNC and os.path.isfile(path):
+        with suppress(OSError):  # some file systems have no modes
+            os.chmod(path, 0o600)
     return os.open(path, flags, 0o600)

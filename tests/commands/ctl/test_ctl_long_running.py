@@ -294,6 +294,7 @@ def test_incomplete_snapshot_leaves_no_file(candidate: Kind, tmp_path: Path) -> 
         assert run_with_short_timeout(OURS, server, ("snapshot", "save", str(path)))[2] == 5
         assert [file.name for file in tmp_path.glob("snapshot*")] == ["snapshot.db"]
         path.rmdir()
+        (tmp_path / "snapshot.db.part").touch(0o644)  # left by an earlier release
         saved = run_ok(OURS, server, "snapshot", "save", str(path)).splitlines()
         assert path.stat().st_mode & 0o777 == 0o600
         assert saved == [f"Snapshot saved at {path}", "Server version 3.7.0"]
