@@ -306,7 +306,7 @@ class Server:
         """Apply the root password, or warn that the cluster stays open."""
         if self.is_founder:
             await self._create_root_user()
-        if not self.member.state.auth.is_enabled:
+        if not (self.member.state.auth.is_enabled or self.failed.done()):
             self.log.warn(
                 "a root password is set, but the existing cluster has no authentication",
                 hint="create the user root if it is missing, and run `etcdpyctl auth enable`",
