@@ -121,7 +121,7 @@ def test_fragments_are_requested_only_after_a_response_was_too_large() -> None:
     assert [one.fragment for one in stream.connect()] == [False]
     assert stream.can_reopen(error_from_reason("rpc error: code = Internal desc = Received RST_STREAM"))
     large_request = "rpc error: code = ResourceExhausted desc = grpc: received message larger than max"
-    stream.can_reopen(error_from_reason(large_request))
+    assert not stream.can_reopen(error_from_reason(large_request))
     assert [one.fragment for one in stream.connect()] == [False]
     too_large = error_from_reason("rpc error: code = ResourceExhausted desc = message larger than max")
     assert stream.can_reopen(too_large)

@@ -51,7 +51,7 @@ def test_no_write_is_lost_when_all_members_are_killed(tmp_path: Path, releases: 
 def test_no_write_is_lost_when_members_without_disks_are_replaced(tmp_path: Path, releases: str) -> None:
     """Each member in turn is killed with its data, removed, and replaced by a new one of its kind.
 
-    Two members have the oldest release. Without it, the cluster's version would rise, and it could not join.
+    Two members have the oldest release. If none was left, the cluster's version would rise above it.
     """
     with MixedCluster(tmp_path, kinds_of(releases), ("--strict-reconfig-check=false",)) as cluster:
         with Writers(3, lambda: cluster.endpoints) as writers:

@@ -244,8 +244,9 @@ class WatchCalls(Calls):
             progress_notify: have the server report its revision about every 10 minutes. Without these
                 reports, an idle watch can fall behind a compaction and then cannot resume at another member.
             fragment: let the server split large responses; they are joined before they are delivered. etcd
-                can need minutes for 40,000 small events, so it is requested only with `prev_kv` or
-                `max_message_bytes`, or after a response of 2 GiB, which interrupts the client's watches.
+                can need minutes for 40,000 small events, which delays all watches of the client. So it is
+                requested only with `prev_kv` or `max_message_bytes`, or after a response of 2 GiB, which
+                interrupts the watches.
 
         Raises:
             CompactedError: raised during iteration if the revision to start or resume from was compacted.
