@@ -44,6 +44,7 @@ def test_all_members_apply_a_deeply_nested_put(tmp_path: Path, levels: int) -> N
             leader = leader_of(servers)
             assert leader is not None
             commit(leader, encode_request("txn", nested_put(levels), request_ids(leader)))
+            await wait_until(lambda: all(server.member.state.store.revision == 2 for server in servers))
             assert (await put(leader, b"next", b"")).revision == 3
             await wait_until(lambda: all(server.member.state.store.revision == 3 for server in servers))
             assert all(server.member.state.store.get(b"deep") for server in servers)
