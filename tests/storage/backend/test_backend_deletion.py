@@ -6,6 +6,7 @@ import os
 import queue
 import sys
 import threading
+import weakref
 from contextlib import suppress
 from itertools import pairwise
 
@@ -16,6 +17,7 @@ from etcdpy.storage.backend import backend as backend_module
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import LARGE_BYTES, PIECE_BYTES, freed_in_background
 from etcdpy.storage.backend.errors import VolumeFull
+from etcdpy.storage.backend.reader import Reader
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's file leases")
 
@@ -75,6 +77,14 @@ def test_the_last_view_leaves_the_old_file_to_a_thread(backend, truncations):
     wait_for_deletions()
     assert_freed_in_pieces(truncations)
     assert threading.current_thread() not in {thread for _, thread in truncations}
+
+
+def test_a_view_frees_its_transaction_before_another_thread_may_close_the_file(backend):
+    database, seen = backend.database, []
+    view = Reader(database.env, database.buckets, database.tails, lambda: seen.append(transaction()))
+    transaction = weakref.ref(view._txn)
+    view.close()
+    assert seen == [None]
 
 
 @pytest.mark.patches
