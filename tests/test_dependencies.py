@@ -9,13 +9,11 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import bcrypt
-import lmdb
 import pytest
 from packaging.requirements import Requirement
 
 from etcdpy.client import Client, EtcdError
 from etcdpy.state.auth import passwords
-from etcdpy.storage.backend import Backend, BackendError
 from tests.support.server import Server
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -35,21 +33,9 @@ assert errors == [None, None], errors
 """
 
 
-@pytest.mark.parametrize(
-    ("name", "version", "platform"),
-    [
-        ("grpcio", "1.78.2", "linux"),
-        ("lmdb", "2.0.0", "linux"),
-        ("lmdb", "2.3.0", "linux"),
-        ("lmdb", "1.8.1", "darwin"),
-    ],
-)
-def test_releases_with_known_faults_are_excluded(name, version, platform):
-    (wanted,) = [
-        one
-        for one in map(Requirement, PROJECT["dependencies"])
-        if one.name == name and (one.marker is None or one.marker.evaluate({"sys_platform": platform}))
-    ]
+@pytest.mark.parametrize(("name", "version"), [("grpcio", "1.78.2"), ("lmdb", "1.8.1"), ("lmdb", "2.3.0")])
+def test_releases_with_known_faults_are_excluded(name, version):
+    (wanted,) = [one for one in map(Requirement, PROJECT["dependencies"]) if one.name == name]
     assert version not in wanted.specifier
 
 
@@ -76,14 +62,6 @@ def test_the_file_format_does_not_depend_on_the_default_engine(tmp_path):
     )
     # After the header of the page: LMDB's magic number and the version of the format.
     assert list(memoryview(path.read_bytes()[16:24]).cast("I")) == [0xBEEFC0DE, 1]
-
-
-def test_a_binding_that_only_has_another_engine_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(lmdb, "Environment", type("Environment", (), {}))
-    monkeypatch.setattr(lmdb, "version", lambda: (1, 0, 2))
-    with pytest.raises(BackendError, match=r"needs LMDB 0\.9"):
-        Backend.open(tmp_path / "db")
-    assert not list(tmp_path.iterdir())
 
 
 def test_bcrypt_never_receives_a_truncated_hash(monkeypatch):

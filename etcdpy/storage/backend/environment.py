@@ -45,7 +45,7 @@ MAP_BYTES_MIN: Final = 1 << 28
 # Reader slots: one for each running Snapshot, Hash RPC or fetch, one for the event loop, the rest for tools.
 READERS_MAX: Final = 126
 
-# py-lmdb 3 has two engines with different file formats. Always use LMDB 0.9, regardless of the default.
+# py-lmdb has two engines with different file formats. Always use LMDB 0.9, regardless of the default.
 ENGINE: Final = 0
 
 # Suffix of the file that holds LMDB's reader table.
@@ -297,20 +297,7 @@ def lock_file(path: Path) -> int:
     return descriptor
 
 
-def engine_options(path: Path) -> dict[str, Any]:
-    """Return the arguments of `lmdb.open` that select our file format."""
-    engine: dict[str, Any] = {"lib_version": ENGINE}
-    if not hasattr(lmdb.Environment, "lib_version"):
-        engine = {}
-        if lmdb.version()[0] != ENGINE:
-            raise BackendError(
-                f"cannot open {path}: py-lmdb was built with LMDB 1, but etcdpy needs LMDB 0.9"
-            )
-    return engine
-
-
 def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
-    engine = engine_options(path)
     map_bytes = fit_map(path, map_bytes)
     _create_readers(readers_of(path))
     while True:
@@ -324,7 +311,7 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
                 mode=0o600,
                 sync=sync,
                 readahead=True,  # speeds up scans by tools; a member turns it off (see `warming`)
-                **engine,
+                lib_version=ENGINE,
             )
         except lmdb.MemoryError:
             if map_bytes <= MAP_BYTES_MIN:

@@ -14,7 +14,7 @@ import lmdb
 
 from etcdpy.storage.backend.buckets import DIGESTED, ETCD_BUCKETS, NAMES, TAILS_NAME, Bucket
 from etcdpy.storage.backend.checksums import digest_of
-from etcdpy.storage.backend.environment import engine_options
+from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.seal import Seal, stored_seal
@@ -81,7 +81,7 @@ def open_tables(
             lock=False,
             map_size=os.fstat(descriptor).st_size,
             max_dbs=len(names),
-            **engine_options(path),
+            lib_version=ENGINE,
         )
     except lmdb.Error as error:
         raise BadPages(str(error)) from error

@@ -119,8 +119,6 @@ class Reader:
         self.read = _read_closed
         if txn is not None:
             txn.abort()
-        # `closed` may close the file in another thread. py-lmdb 1 crashes if a transaction is freed then.
-        txn = None
         closed, self._closed = self._closed, None
         if closed is not None:
             closed()

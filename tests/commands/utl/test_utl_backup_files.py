@@ -20,7 +20,7 @@ import pytest
 from etcdpy.commands.utl import unpacking
 from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.storage.backend import Backend, Bucket
-from etcdpy.storage.backend.environment import engine_options
+from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.bolt import write_snapshot
 from tests.support.backups import sample_snapshot
 from tests.support.groups import installed_program, sized
@@ -179,7 +179,7 @@ def test_empty_and_foreign_files_are_called_so(utl, tmp_path_factory):
     other_bbolt, other_lmdb = io.BytesIO(), tmp_path_factory.mktemp("lmdb") / "db"
     write_snapshot(other_bbolt, {b"logs": list})
     with (
-        lmdb.open(str(other_lmdb), subdir=False, **engine_options(other_lmdb)) as env,
+        lmdb.open(str(other_lmdb), subdir=False, lib_version=ENGINE) as env,
         env.begin(write=True) as txn,
     ):
         txn.put(b"key", b"value")

@@ -14,7 +14,7 @@ from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
 from etcdpy.storage.backend import NAMES, Backend, Bucket
-from etcdpy.storage.backend.environment import engine_options
+from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.structure import check_structure
 from tests.state.mvcc.conftest import Disk
 from tests.support.groups import sized
@@ -143,7 +143,7 @@ def test_damaged_small_bucket_is_found(disk: Disk) -> None:
 def test_checksums_are_completed_after_an_earlier_release_has_written(disk: Disk) -> None:
     disk.put(b"a", b"precious")
     disk.backend.close()
-    with lmdb.open(str(disk.path), subdir=False, max_dbs=1, **engine_options(disk.path)) as env:
+    with lmdb.open(str(disk.path), subdir=False, max_dbs=1, lib_version=ENGINE) as env:
         sums = env.open_db(NAMES[Bucket.SUMS])
         with env.begin(write=True) as txn:
             txn.delete(encode_revision(2), db=sums)

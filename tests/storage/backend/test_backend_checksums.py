@@ -8,7 +8,7 @@ import pytest
 
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
-from etcdpy.storage.backend.environment import engine_options
+from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.file_check import PageFile
 from etcdpy.storage.backend.transaction import Transaction
 
@@ -149,7 +149,7 @@ def test_a_stale_main_page_is_not_taken_for_the_work_of_an_earlier_release(path,
 
 
 def test_writes_without_checksums_are_no_damage_and_old_checksums_still_count(path, reopen):
-    with lmdb.open(str(path), subdir=False, max_dbs=2, **engine_options(path)) as env:
+    with lmdb.open(str(path), subdir=False, max_dbs=2, lib_version=ENGINE) as env:
         records, roles = env.open_db(b"key"), env.open_db(b"authRoles")
         with env.begin(write=True) as txn:
             txn.delete(encode_revision(1), db=records)

@@ -6,18 +6,18 @@ import os
 import queue
 import sys
 import threading
-import weakref
 from contextlib import suppress
 from itertools import pairwise
 
+import lmdb
 import pytest
 
 from etcdpy.storage.backend import Backend, Bucket, deletion
 from etcdpy.storage.backend import backend as backend_module
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import LARGE_BYTES, PIECE_BYTES, freed_in_background
+from etcdpy.storage.backend.environment import open_environment
 from etcdpy.storage.backend.errors import VolumeFull
-from etcdpy.storage.backend.reader import Reader
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's file leases")
 
@@ -79,12 +79,17 @@ def test_the_last_view_leaves_the_old_file_to_a_thread(backend, truncations):
     assert threading.current_thread() not in {thread for _, thread in truncations}
 
 
-def test_a_view_frees_its_transaction_before_another_thread_may_close_the_file(backend):
-    database, seen = backend.database, []
-    view = Reader(database.env, database.buckets, database.tails, lambda: seen.append(transaction()))
-    transaction = weakref.ref(view._txn)
-    view.close()
-    assert seen == [None]
+def test_a_transaction_may_be_freed_while_another_thread_closes_its_file(tmp_path):
+    """This happens after the last view of a replaced file. With py-lmdb 1 it crashed the process."""
+    for _ in range(300):
+        env = open_environment(tmp_path / "db", 1 << 20, sync=False)
+        txn, closing = env.begin(), threading.Thread(target=env.close)
+        txn.abort()
+        closing.start()
+        del txn
+        closing.join()
+        with pytest.raises(lmdb.Error, match="closed"):
+            env.begin()
 
 
 @pytest.mark.patches
