@@ -72,7 +72,8 @@ class Relay:
         self._rules: list[Rule] = []
         self._connections: set[_Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._server: asyncio.Server | None = None
+        # Not an `asyncio.Server`, which leaks a connection that it is accepting when it is closed.
+        self._listener: socket.socket | None = None
 
     @property
     def endpoint(self) -> str:
@@ -80,19 +81,23 @@ class Relay:
 
     async def listen(self) -> None:
         """Accept connections."""
-        if self._server is None:
-            self._server = await asyncio.start_server(self._accept, HOST, self.port)
+        if self._listener is None:
+            self._listener = socket.create_server((HOST, self.port))
+            self._listener.setblocking(False)
+            asyncio.get_running_loop().add_reader(self._listener, self._accept, self._listener)
 
     def refuse(self) -> None:
         """Close the port and reset its connections."""
-        if self._server is not None:
-            self._server.close()
-            self._server = None
+        if self._listener is not None:
+            asyncio.get_running_loop().remove_reader(self._listener)
+            self._listener.close()
+            self._listener = None
         for connection in self._connections:
             connection.reset()
 
     async def close(self) -> None:
         self.refuse()
+        await asyncio.sleep(0)  # a task that has not started would leave its socket open
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -110,12 +115,21 @@ class Relay:
             self._rules.remove(rule)
             rule.ended.set()
 
-    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._serve(reader, writer))
+    def _accept(self, listener: socket.socket) -> None:
+        try:
+            accepted, _ = listener.accept()
+        except (BlockingIOError, ConnectionAbortedError):
+            return
+        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        task = asyncio.create_task(self._serve(listener, accepted))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _serve(self, requests: asyncio.StreamReader, caller: asyncio.StreamWriter) -> None:
+    async def _serve(self, listener: socket.socket, accepted: socket.socket) -> None:
+        requests, caller = await asyncio.open_connection(sock=accepted)
+        if listener is not self._listener:
+            _reset(caller)
+            return
         connection = _Connection([caller])
         self._connections.add(connection)
         try:

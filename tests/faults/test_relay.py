@@ -3,13 +3,14 @@
 import asyncio
 import contextlib
 import random
+import socket
 from collections import Counter
 
 import pytest
 
 from etcdpy.testing.ports import free_ports
 from tests.faults.relay import HOST, Action, Relay, Rule
-from tests.support.waiting import wait_until
+from tests.support.waiting import SECONDS_MAX, wait_until
 
 REQUEST = b"POST /raft HTTP/1.1\r\nX-Server-From: ab\r\n\r\n"
 
@@ -53,6 +54,21 @@ def test_resets_deliver_nothing_a_part_or_all_of_a_request():
         assert all(isinstance(error, ConnectionResetError) for error in errors)
         assert all(map(REQUEST.startswith, received))
         assert {b"", REQUEST} < set(received)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_connection_that_is_still_being_accepted_is_reset_with_the_others(turns):
+    async def run():
+        async with relayed_echo() as (relay, _):
+            with socket.create_connection((HOST, relay.port)) as caller:
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                relay.refuse()
+                caller.setblocking(False)
+                with pytest.raises(ConnectionResetError):
+                    await asyncio.wait_for(asyncio.get_running_loop().sock_recv(caller, 1), SECONDS_MAX)
 
     asyncio.run(run())
 
