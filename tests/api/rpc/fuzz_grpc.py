@@ -21,6 +21,7 @@ if __name__ == "__main__":
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.router import Kind, Method, Router
+from etcdpy.api.rpc.port.port import REQUEST_BYTES_MIN
 from etcdpy.net.http2 import Limits
 from tests.api.rpc.grpc_wire import RECEIVE_BYTES_MAX, MemoryClient, NoMember, pack_message
 
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.http2_calls import Http2Call
 
 HELD_BYTES_MAX = 40_000
+# A budget applies only above REQUEST_BYTES_MIN. In half of the programs, other calls already hold that much.
+BUDGET_BYTES = REQUEST_BYTES_MIN + HELD_BYTES_MAX
 LIMITS = Limits(
     stream_window_bytes=60_000,
     streams_max=12,
@@ -106,14 +109,17 @@ class ProgramRunner:
     def __init__(self, program: bytes) -> None:
         self.program = program
         self.position = 0
-        self.sends_when_writable = bool(self.next_octet() & 1)
+        mode = self.next_octet()
+        self.sends_when_writable = bool(mode & 1)
+        self.other_bytes = REQUEST_BYTES_MIN if mode & 4 else 0
         member: Any = NoMember()
         kinds = (Kind.UNARY, Kind.SERVER_STREAM, Kind.BIDI_STREAM)
         methods = [Method(path, kind, self.handler(kind)) for path, kind in zip(PATHS, kinds, strict=False)]
         window = (0, 5_000, 2**31 - 1 - 65_535)[self.next_octet() % 3]
         self.client = MemoryClient(
-            Router(member, methods), limits=LIMITS, window=window, request_bytes_max=HELD_BYTES_MAX
+            Router(member, methods), limits=LIMITS, window=window, request_bytes_max=BUDGET_BYTES
         )
+        assert self.client.layer.add_request_bytes(self.other_bytes)
         self.records: list[CallRecord] = []
         self.bodies: dict[int, bytearray] = {}
         self.streams: list[int] = []
@@ -263,8 +269,8 @@ class ProgramRunner:
         open_calls = list(layer.calls.values())
         assert all(not call.closed for call in open_calls)
         assert len(self.client.deadlines) == sum(call.deadline is not None for call in open_calls)
-        request_bytes = sum(call.request_bytes for call in open_calls)
-        assert layer.request_bytes == request_bytes <= HELD_BYTES_MAX
+        request_bytes = self.other_bytes + sum(call.request_bytes for call in open_calls)
+        assert layer.request_bytes == request_bytes <= BUDGET_BYTES
         assert engine.open_streams <= LIMITS.streams_max
         for record in self.records:
             assert record.call.closed == (record.call not in open_calls)
@@ -291,7 +297,7 @@ class ProgramRunner:
         self.client.engine.connection_lost()
         self.check()
         assert not self.client.layer.calls
-        assert (len(self.client.deadlines), self.client.layer.request_bytes) == (0, 0)
+        assert (len(self.client.deadlines), self.client.layer.request_bytes) == (0, self.other_bytes)
         assert all(record.call.closed for record in self.records)
 
 
