@@ -233,7 +233,9 @@ def test_huge_declared_sizes_are_refused(utl, monkeypatch):
 
 
 def test_file_in_an_archive_may_be_larger_than_a_header(sample, utl):
-    padded = gzip.compress(sample["snapshot"]) + bytes(2 * unpacking.TAR_HEADER_BYTES_MAX)
+    packed, empty_block = gzip.compress(sample["snapshot"]), b"\0\0\0\xff\xff"
+    padding = empty_block * (2 * unpacking.TAR_HEADER_BYTES_MAX // len(empty_block))
+    padded = packed[:10] + padding + packed[10:]  # after gzip's header; zeros at the end are skipped slowly
     (utl.directory / "file").write_bytes(tar({"etcd.gz": padded}))
     assert utl.run_ok("hashkv", "file") == sample["hashkv"]
 
