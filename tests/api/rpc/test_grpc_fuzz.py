@@ -36,12 +36,13 @@ def test_corpus_covers_all_kinds_of_events() -> None:
     assert sum(one.cancels for one in records) > 3
     assert sum(one.has_ended for one in records) > 3
     statuses = {
-        response.status[0]
+        response.status
         for runner in runners
         for response in runner.client.responses.values()
         if response.is_ended and response.trailers
     }
-    assert {0, 2, 3, 4, 8, 12, 13, 14} <= statuses, statuses
+    assert {0, 2, 3, 4, 8, 12, 13, 14} <= {code for code, _ in statuses}, statuses
+    assert any("pending requests use too much memory" in message for _, message in statuses), statuses
 
 
 def test_reference_parser_returns_complete_messages() -> None:
