@@ -133,7 +133,7 @@ class Database:
             raise damaged(self.path, "a table is missing") from error
 
     def _new_seal(self) -> Seal:
-        """Compute the file's current transaction id and bucket checksums. The next write stores them."""
+        """Compute the file's current transaction id and bucket digests. The next write stores them."""
         with Reader(self.env, self.buckets, self.tails) as view:
             is_empty = not view.entries(Bucket.KEY) and not view.entries(Bucket.SUMS)
             seal = Seal(int(self.env.info()["last_txnid"]), is_empty)
