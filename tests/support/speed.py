@@ -14,8 +14,9 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Generator
     from pathlib import Path
 
-# Tests of the first group wait for elections and leases about as long as they compute.
-WAITING_WORKERS = 2
+# Further workers, by the value of `-m`. Tests of the first group wait for elections and leases about as long
+# as they compute, and those of the second group somewhat less.
+WAITING_WORKERS = {"": 2, "lengthy": 2, "external": 1}
 # Tests in these directories compute and hardly wait. Those of `sim` take longest.
 COMPUTING = ("sim", "http2", "lease", "membership", "mvcc", "mvcc_watch", "raft", "server", "wal")
 # Most tests that wait for real servers are in this share of the other files, from the first one on.
@@ -32,10 +33,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int, int]:
-    """Let `-n auto` start more workers than there are processors for the first group."""
+    """Let `-n auto` start more workers than there are processors, where many tests wait."""
     workers = yield
-    is_chosen = not _is_first_group(config) or "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ
-    return workers if is_chosen else workers + WAITING_WORKERS
+    is_chosen = "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ
+    return workers if is_chosen else workers + WAITING_WORKERS.get(config.getoption("markexpr"), 0)
 
 
 @pytest.hookimpl(wrapper=True)
