@@ -31,8 +31,8 @@ LEASE_TTL_S = 1_000_000
 UNFLUSHED = b"only in the log"
 DATABASE = "member/snap/db"
 SIZE_HEADER = "ETCDPY.size"
-# A record in LMDB's list of tables that is not a table.
-TALLY = b"tally"
+# The records in LMDB's list of tables that are not tables.
+NOT_TABLES = (b"tally", b"seal")
 
 
 def server(directory: Path, *flags: str) -> Server:
@@ -191,7 +191,7 @@ def table_sizes(database: Path) -> dict[str, int]:
     """Return the number of rows in each table of an LMDB file, without the help of etcdpy."""
     with lmdb.open(str(database), subdir=False, readonly=True, lock=False, max_dbs=100) as environment:
         with environment.begin() as transaction:
-            names = [name for name in transaction.cursor().iternext(values=False) if name != TALLY]
+            names = [name for name in transaction.cursor().iternext(values=False) if name not in NOT_TABLES]
         tables = {name.decode(): environment.open_db(name, create=False) for name in names}
         with environment.begin() as transaction:
             return {name: transaction.stat(table)["entries"] for name, table in tables.items()}
