@@ -129,8 +129,7 @@ class CommittedEntries:
         member, waiting = self._member, self.waiting
         if self._awaits_flush or member.state.lessor.is_loading:
             return False
-        damage = member.state.damage
-        if damage.is_found and (damage.is_halted or self._background.repair.is_pulling):
+        if not member.state.damage.applies_entries:
             return False
         started_at, first_index, wait = member.clock(), member.applied_index, DiskWait()
         try:

@@ -20,6 +20,7 @@ from etcdpy.server import member_log
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.requests import wrap_request
 from etcdpy.server.counters import MemberMetrics
+from etcdpy.server.damage import Cause
 from etcdpy.server.errors import (
     RequestTooLarge,
     Stopped,
@@ -392,15 +393,14 @@ class Member:
         if damage.add(finding):
             member_log.found_damage(self.log, finding)
         if is_alone:
-            damage.is_last_copy = True
+            damage.maybe_move(Cause.NO_HEALTHY_PEER)
         elif not finding.is_record:
             self.halt()  # reads do not notice this damage, so an entry could have a different result here
 
     def halt(self) -> None:
         """Stop applying entries and flushing, until the damaged database is replaced. Raft continues."""
         state = self.state
-        assert state.damage.is_found, "a healthy member is halted"
-        state.damage.is_halted = True
+        state.damage.halt()
         state.backend.stop_writing()
         state.lessor.demote()
 

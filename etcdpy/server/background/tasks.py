@@ -87,7 +87,7 @@ class BackgroundTasks:
         member = self._member
         self.repair.tick(now)
         member.history.tick(now)
-        if member.state.damage.is_halted or self.repair.is_pulling:
+        if not member.state.damage.applies_entries:
             return
         self.publishing.maybe_publish()
         self.force_flag.tick(now, len(member.state.membership))
@@ -136,6 +136,7 @@ class BackgroundTasks:
         self.leader_found()
         self.compactions.resume()
         self.scrubber.restart()
+        self.repair.state_replaced()
 
     def _log_compacting(self) -> None:
         if self.observer is not None:

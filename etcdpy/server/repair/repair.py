@@ -10,7 +10,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.server.damage import Health
+from etcdpy.server.damage import Cause, Health
+from etcdpy.server.repair.hand_over import maybe_hand_over
 from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
 from etcdpy.storage import wal
 
@@ -40,7 +41,6 @@ class Repair:
 
     Attributes:
         obstacle: why the damage is not being repaired, and what the operator can do. Empty if it is.
-        is_pulling: whether a database has been requested. No entries are applied meanwhile.
         received: the head of the database that has arrived, until it is installed.
         install: replaces the database with the received one. `Runtime` sets it.
         resume: continues applying entries. `Runtime` sets it.
@@ -59,7 +59,7 @@ class Repair:
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
         self.obstacle = ""
-        self.is_pulling = self._is_polling = False
+        self._is_polling = False
         self.received: Snapshot | None = None
         self._source = 0
         self._failed_sources: list[int] = []  # the latest is last
@@ -67,6 +67,11 @@ class Repair:
         # because then all other members would seem to be behind.
         self._wanted: tuple[float, int] | None = None
         self._poll_at = self._received_at = self._space_check_at = 0.0
+
+    @property
+    def is_pulling(self) -> bool:
+        """Whether a database has been requested."""
+        return self._member.state.damage.is_pulling
 
     @property
     def repairs(self) -> int:
@@ -81,7 +86,6 @@ class Repair:
             self._maybe_drop_old_file()
         if not member.state.damage.is_found:
             self.obstacle, self._wanted = "", None
-            self._stop_pulling()
         elif not self._has_log():  # what this member acknowledges would be lost at its next start
             member.fail("cannot repair the database", wal.WalError("the log was removed too"))
         elif self.received is not None:
@@ -113,8 +117,12 @@ class Repair:
         sources = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
         if not sources and Health.BEHIND in health.values() and member.clock() < self._wanted[0] + CATCH_UP_S:
             return
-        damage.is_last_copy = all(state >= Health.DAMAGED for state in health.values())
-        self._maybe_hand_over(health)
+        if any(state < Health.DAMAGED for state in health.values()):
+            damage.move(Cause.HEALTHY_PEER)
+        else:
+            self._stop_pulling()
+            damage.move(Cause.NO_HEALTHY_PEER)
+        maybe_hand_over(member, health)
         obstacle = self._find_obstacle(has_source=bool(sources))
         if obstacle:
             if obstacle != self.obstacle:
@@ -124,22 +132,6 @@ class Repair:
         else:
             self._pull(sources)
         self.obstacle = obstacle
-
-    def _maybe_hand_over(self, health: Mapping[int, Health]) -> None:
-        """Transfer the leadership to the healthiest voter, if that is healthier than this member."""
-        member, node = self._member, self._member.node
-        if not member.is_leader or not node.takes_proposals:  # the latter is false during a transfer
-            return
-        followers = node.status().progress_by_id
-        ranked = [
-            (state, -followers[member_id].match, member_id)
-            for member_id, state in health.items()
-            if member_id in node.conf_state.voters and state < member.state.damage.health
-        ]
-        if ranked:
-            target = min(ranked)[2]
-            member.log.warn("handing over the leadership because of damage", transferee=f"{target:x}")
-            member.transfer_leadership(target, lambda _: None)
 
     def _find_obstacle(self, *, has_source: bool) -> str:
         member = self._member
@@ -168,7 +160,8 @@ class Repair:
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
         if not self.is_pulling:
-            self.is_pulling, self._wanted = True, (member.clock(), self._oldest_index())
+            member.state.damage.move(Cause.PULL)
+            self._wanted = (member.clock(), self._oldest_index())
         member.state.lessor.demote()  # a leader that could not hand over would miss revocations
         self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
 
@@ -183,9 +176,20 @@ class Repair:
 
     def _stop_pulling(self) -> None:
         if self.is_pulling:
-            self.is_pulling, self.received, self._source = False, None, 0
-            self._member.propose_empty()  # a leader manages leases again once it has applied this entry
-            self.resume()
+            self._member.state.damage.move(Cause.STOP_PULLING)
+            self._end_request()
+
+    def state_replaced(self) -> None:
+        """End the repair, if there is one. Any new database does that, also one from Raft."""
+        if self._wanted is not None:
+            self.obstacle = ""
+            self._wanted = None
+            self._end_request()
+
+    def _end_request(self) -> None:
+        self.received, self._source = None, 0
+        self._member.propose_empty()  # a leader manages leases again once it has applied this entry
+        self.resume()
 
     def receive(self, head: Snapshot) -> None:
         """Accept a database that has been converted and synced. It is installed on a later tick."""
@@ -205,7 +209,6 @@ class Repair:
             except OSError as error:
                 member.log.warn("failed to record a repair", error=error)
             self.install(head)
-            self._stop_pulling()
         elif not is_recent or now - self._received_at > LOG_WAIT_S:
             member.log.warn("the database for the repair does not match the log", index=head.index)
             self.received = None

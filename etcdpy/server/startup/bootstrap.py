@@ -304,7 +304,7 @@ def _stand_in_state(
         if len(fill_stand_in(backend, snapshot, recovered, config.max_learners)) > 1:
             state = build_state(config, backend, platform)
             state.damage.add(Finding(str(error)))
-            state.damage.is_halted = True
+            state.damage.lose_file()
             backend.stop_writing()
             return state
         backend.abandon()
