@@ -8,6 +8,7 @@
     peer_api, peers             what peers can request, and what the member needs from the peer port
     runtime, platform           assemble a member from a clock, a disk and threads, real or simulated
     damage_guard                what clients get from a member whose database is damaged
+    history, origin, stored_id  tell clusters apart that were bootstrapped or restored with the same flags
     scheduler                   runs long work in short steps
     apply/                      applies one entry to the state
     background/                 periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks

@@ -4,7 +4,7 @@ The cluster ID, the member IDs and the first log entries are all determined by t
 entry with data is unique, however, because its request ID contains a timestamp. The history ID is a digest of
 that entry, computed when it is committed. A member that does not apply this entry itself gets the ID from the
 sender of a snapshot. Members send the ID in a header (`peer.headers`), and reject each other if both have an
-ID and the IDs differ.
+ID and the IDs differ. Until a restored member has an ID, its origin protects it (`server.origin`).
 
 The ID is stored in the WAL directory, so it is moved, copied and deleted along with the WAL. Any failure here
 leaves the member without an ID, never with a wrong one, because a wrong ID would isolate the member.
@@ -13,11 +13,11 @@ leaves the member without an ID, never with a wrong one, because a wrong ID woul
 from __future__ import annotations
 
 import hashlib
-import zlib
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import EntryType
-from etcdpy.storage import wal
+from etcdpy.server.origin import NO_ORIGIN, ORIGIN_NAME, UNKNOWN_LINEAGE, Lineage
+from etcdpy.server.stored_id import StoredId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.raft.messages import Entry
+    from etcdpy.storage import wal
 
 HISTORY_NAME = "history"
 NO_HISTORY = 0
@@ -39,144 +40,185 @@ REMEDY = (
     "nothing was deleted. Decide which data is right, stop the members that have the other data, move their "
     "data directories away, and start them with --join"
 )
+CAUSE = "their data is from two clusters that were bootstrapped or restored with the same flags"
+RESTORED_HERE = (
+    "this member was restored, and the peer has data from before that restore, or from another backup. "
+    "A restore begins a new cluster; it cannot replace one member of a running cluster"
+)
+RESTORED_THERE = (
+    "the peer was restored, and this member has data from before that restore, or from another backup"
+)
 
 
 class History:
-    """A member's history ID, and the peers whose ID differs.
+    """A member's history ID and origin, and the peers that it refuses because of them.
 
     Args:
         snapshot_index: index of the Raft snapshot from which the member starts.
 
     Attributes:
         is_deriving: whether the member has yet to apply the first normal entry with data.
-        id: the history ID, or `NO_HISTORY` while it is unknown.
-        foreign: the history IDs of the rejected peers, by member ID.
-        on_learned: called when `id` changes.
+        foreign: the history IDs of the rejected peers, by member ID. `NO_HISTORY` for a peer that has none.
+        on_learned: called when `lineage` changes.
     """
 
     def __init__(self, files: wal.Files, wal_dir: Path, log: Logger, snapshot_index: int) -> None:
-        self._files = files
-        self._path = wal_dir / HISTORY_NAME
+        self._id = StoredId(files, wal_dir / HISTORY_NAME, "history id", log, snapshot_index)
+        self._origin = StoredId(files, wal_dir / ORIGIN_NAME, "origin", log, snapshot_index)
         self._log = log
         self.is_deriving = False
         self.foreign: dict[int, int] = {}
         self.on_learned: Callable[[], None] = lambda: None
-        self._offered: dict[int, int] = {}  # history IDs by the index of a pending snapshot
-        self._is_unsaved = False
+        self._peers: dict[int, Lineage] = {}
+        self._has_request = False  # whether the log had one at startup
+        self._restored_voters = 0  # the size of the restored cluster, if the log starts at a restore
+        self._has_own_origin = False  # whether the origin is the digest of this member's database
+        self._predecessors: set[int] = set()  # see `_find_predecessors`
         self._repeat_at = 0.0
-        self.id = NO_HISTORY
-        stored_id, required_index = self._read()
-        if not required_index:
-            self.id = stored_id
-        elif required_index == snapshot_index:
-            self._learn(stored_id)
 
-    # Learning the ID.
+    @property
+    def id(self) -> int:
+        """The history ID, or `NO_HISTORY` while it is unknown."""
+        return self._id.value
+
+    @property
+    def lineage(self) -> Lineage:
+        """What this member reports to its peers."""
+        origin = self._origin.value
+        is_strict = self._is_newly_restored or bool(self._predecessors)
+        return Lineage(self.id, None if self._is_unused and not origin else origin, is_strict)
+
+    @property
+    def _is_unused(self) -> bool:
+        return self.is_deriving and not self.id and not self._has_request
+
+    @property
+    def _is_newly_restored(self) -> bool:
+        return self._has_own_origin and self.is_deriving and not self.id
+
+    # Startup. A directory that is copied over an older one keeps the older one's files.
+
+    def verify(self, log: Iterable[Entry]) -> None:
+        """Discard the stored ID unless it matches `log`. The log must start at the bootstrap or restore."""
+        first = next(filter(is_request, log), None)
+        self._has_request = first is not None
+        if first is None or _digest(first) != self.id:
+            self._id.discard()
+
+    def verify_origin(self, restored_voters: int, of_database: int | None) -> None:
+        """Correct the stored origin. Call this after `verify`.
+
+        Args:
+            restored_voters: the number of voters at the restore, or 0 if the log starts at a bootstrap.
+            of_database: the origin that a restore has noted in the database, or `NO_ORIGIN`. None if the
+                database cannot be read.
+        """
+        self._restored_voters = restored_voters
+        if of_database:
+            self._origin.learn(of_database)
+        # After the first request, a repair may have replaced the restored database.
+        elif not restored_voters or (of_database is not None and not self._has_request):
+            self._origin.discard()
+        self._has_own_origin = bool(self._origin.value) and of_database != NO_ORIGIN
+
+    # Learning the ID and the origin.
 
     def derive(self, committed: Iterable[Entry]) -> None:
         """Derive the ID from the first normal entry with data. Call this before applying the entries."""
         for entry in committed:
             if is_request(entry):
+                before = self.lineage
                 self.is_deriving = False
-                self._learn(_digest(entry))
+                self._id.learn(_digest(entry))
+                self._announce_change(before)
                 return
 
-    def verify(self, log: Iterable[Entry]) -> None:
-        """Discard the stored ID unless it matches `log`. The log must start at the bootstrap or restore.
-
-        A stale ID file is left behind if a restored directory is copied over the old directory.
-        """
-        first = next(filter(is_request, log), None)
-        if self.id and (first is None or _digest(first) != self.id):
-            self._log.warn("discarded a history id that does not match the log", path=str(self._path))
-            self.id = NO_HISTORY
-            wal.remove_file(self._files, self._path)
-
-    def offer(self, snapshot_index: int, history_id: int) -> None:
-        """Record the history ID of a snapshot's sender. It takes effect once the snapshot is installed."""
-        if history_id:
-            self._offered[snapshot_index] = history_id
-            if not self.id:
-                self._write(history_id, snapshot_index)  # in case a restart completes the install
+    def offer(self, snapshot_index: int, sender: Lineage) -> None:
+        """Record the lineage of a snapshot's sender. It takes effect once the snapshot is installed."""
+        self._id.offer(snapshot_index, sender.history_id)
+        self._origin.offer(snapshot_index, sender.origin or NO_ORIGIN)
 
     def snapshot_installed(self, index: int) -> None:
-        """Adopt the history ID that came with a snapshot. If the snapshot had none, keep the current ID."""
+        """Adopt the history ID and the origin that came with a snapshot. Keep those that it lacked."""
+        before = self.lineage
         self.is_deriving = False
-        self._learn(self._offered.get(index, self.id))
-        self._offered = {later: value for later, value in self._offered.items() if later > index}
+        self._id.snapshot_installed(index)
+        self._origin.snapshot_installed(index)
+        self._announce_change(before)
 
-    def _learn(self, history_id: int) -> None:
-        if history_id == self.id:
-            return
-        self.id = history_id
-        self._is_unsaved = not self._write(history_id)
-        self._log.info("learned the history id", **{"history-id": f"{history_id:x}"})
-        self.on_learned()
+    def _announce_change(self, before: Lineage) -> None:
+        if self.lineage != before:
+            self.on_learned()
 
     # Peers.
 
-    def report_peer(self, member_id: int, history_id: int) -> None:
-        """Record a peer's history ID, and log an error if this reveals a new conflict."""
-        if not is_foreign(self.id, history_id):
+    def refuses(self, peer: Lineage) -> bool:
+        """Return whether a peer belongs to another history."""
+        return self.lineage.conflicts_with(peer)
+
+    def report_peer(self, member_id: int, peer: Lineage) -> None:
+        """Record a peer's lineage, and log an error if this reveals a new conflict."""
+        before, previous = self.lineage, self._peers.pop(member_id, UNKNOWN_LINEAGE)
+        if peer != UNKNOWN_LINEAGE:
+            self._peers[member_id] = peer
+        if peer != previous:
+            self._predecessors.discard(member_id)
+        if peer.is_strict and peer.origin and before.origin is None and self._restored_voters:
+            # An earlier release or etcd has restored this member. Without an origin, it would be refused if
+            # it applied the first request before that peer does.
+            self._origin.learn(peer.origin)
+        if not self.refuses(peer):
             self.foreign.pop(member_id, None)
-        elif self.foreign.get(member_id) != history_id:
-            self.foreign[member_id] = history_id
+        elif member_id not in self.foreign or peer != previous:
+            self.foreign[member_id] = peer.history_id
             self._log_conflict(member_id)
+        self._find_predecessors()
+        self._announce_change(before)
+
+    def _find_predecessors(self) -> None:
+        """Note the refused peers that have no history ID, and whose data provably predates the restore.
+
+        While a majority is newly restored, their cluster has committed nothing, so a peer's data cannot come
+        from it. This member stays strict until these peers are replaced. Otherwise it would accept them as
+        soon as it has a history ID.
+        """
+        if self._is_newly_restored and self.foreign:
+            restored = 1 + list(self._peers.values()).count(self.lineage)
+            if 2 * restored > self._restored_voters:
+                self._predecessors = {one for one, history_id in self.foreign.items() if not history_id}
 
     def is_refused(self, voters: Collection[int]) -> bool:
         """Return whether so many voters have a different history that the rest cannot form a quorum."""
         return bool(self.foreign) and 2 * len(self.foreign.keys() & voters) >= len(voters)
 
     def tick(self, now: float) -> None:
-        """Retry a failed write of the ID, and log the current conflicts again."""
+        """Retry failed writes, and log the current conflicts again."""
         if now < self._repeat_at:
             return
         self._repeat_at = now + REPEAT_S
-        if self._is_unsaved:
-            self._is_unsaved = not self._write(self.id)
+        self._id.retry_write()
+        self._origin.retry_write()
         for member_id in self.foreign:
             self._log_conflict(member_id)
 
     def _log_conflict(self, member_id: int) -> None:
+        own, peer = self.lineage, self._peers[member_id]
+        fields = {
+            "remote-peer-id": f"{member_id:x}",
+            "local-history-id": f"{own.history_id:x}",
+            "remote-history-id": f"{peer.history_id:x}",
+        }
+        cause = CAUSE
+        if not (own.history_id and peer.history_id):
+            fields["local-origin"] = f"{own.origin or NO_ORIGIN:x}"
+            fields["remote-origin"] = f"{peer.origin or NO_ORIGIN:x}"
+            cause = RESTORED_HERE if own.is_strict else RESTORED_THERE
         self._log.error(
             "history ID mismatch; this member and its peer refuse each other",
-            **{
-                "remote-peer-id": f"{member_id:x}",
-                "local-history-id": f"{self.id:x}",
-                "remote-history-id": f"{self.foreign[member_id]:x}",
-            },
-            cause="their data is from two clusters that were bootstrapped or restored with the same flags",
+            **fields,
+            cause=cause,
             remedy=REMEDY,
         )
-
-    # File format: the ID, the index of the snapshot that it depends on (or 0), and a CRC-32, in hexadecimal.
-
-    def _read(self) -> tuple[int, int]:
-        try:
-            content = self._files.read(self._path)
-            history_id, index, _ = (int(field, 16) for field in content.split())
-            if content != _encode(history_id, index):
-                raise ValueError("wrong checksum")
-        except FileNotFoundError:
-            return NO_HISTORY, 0
-        except (OSError, ValueError) as error:
-            self._log.warn("ignored an unreadable history id", path=str(self._path), error=error)
-            return NO_HISTORY, 0
-        return history_id, index
-
-    def _write(self, history_id: int, required_index: int = 0) -> bool:
-        """Store an ID and return whether that succeeded. A full disk must not stop entries being applied."""
-        try:
-            wal.replace_file(self._files, self._path, _encode(history_id, required_index))
-        except OSError as error:
-            self._log.warn("failed to store the history id", path=str(self._path), error=error)
-            return False
-        return True
-
-
-def is_foreign(own_id: int, other_id: int) -> bool:
-    """Return whether two history IDs are both known and differ."""
-    return own_id != other_id and NO_HISTORY not in (own_id, other_id)
 
 
 def is_request(entry: Entry) -> bool:
@@ -186,8 +228,3 @@ def is_request(entry: Entry) -> bool:
 
 def _digest(entry: Entry) -> int:
     return int.from_bytes(hashlib.sha256(entry.data).digest()[:8], "big") or 1
-
-
-def _encode(history_id: int, index: int) -> bytes:
-    fields = b"%x %x" % (history_id, index)
-    return b"%b %08x\n" % (fields, zlib.crc32(fields))

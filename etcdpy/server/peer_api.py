@@ -32,6 +32,7 @@ from etcdpy.state.mvcc import Compacted, FutureRevision
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.server.origin import Lineage
     from etcdpy.server.proposals import Response, Result
     from etcdpy.server.runtime import Runtime
     from etcdpy.state.mvcc import HashKV
@@ -96,13 +97,13 @@ class PeerApi:
         member.run(lambda: member.node.report_snapshot(member_id, ok))
         member.wakeup.wake()
 
-    def received_snapshot(self, message: RaftMessage, history_id: int) -> None:
+    def received_snapshot(self, message: RaftMessage, lineage: Lineage) -> None:
         """Pass on a snapshot message whose database has been stored: to Raft, or to the repair."""
         assert message.snapshot is not None, message
         if message.context == REPAIR_CONTEXT:
             self._runtime.background.repair.receive(message.snapshot)
         else:
-            self.history.offer(message.snapshot.index, history_id)
+            self.history.offer(message.snapshot.index, lineage)
             self.step(message)
 
     def wants_snapshot(self, message: RaftMessage) -> bool:

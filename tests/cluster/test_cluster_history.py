@@ -42,13 +42,14 @@ def move_data(members, source, target):
         (member.directory / (member.name + source)).rename(member.directory / (member.name + target))
 
 
-def check_refused(cluster, member):
+def check_refused(cluster, member, reason="HISTORY MISMATCH"):
     """Start a member, and check that it says why it is not ready, and keeps running."""
     metrics, flags = f"127.0.0.1:{free_ports(1)[0]}", cluster.flags
     cluster.flags = (*flags, f"--listen-metrics-urls=http://{metrics}")
     cluster.launch(member)
     cluster.flags = flags
-    eventually(lambda: "HISTORY MISMATCH" in fetch(metrics, "/health").text)
+    eventually(lambda: reason in fetch(metrics, "/health").text)
+    eventually(lambda: len(parse_metrics(fetch(metrics, "/metrics").text).foreign_peers) == 2)
     ready = fetch(metrics, "/readyz")
     assert ready.status == 503
     assert "another history" in ready.text
@@ -95,6 +96,58 @@ def restore(cluster, member, file):
     flags = [flag for flag in cluster._arguments(member) if flag.startswith(names)]
     command = [Path(sys.executable).with_name("etcdpyutl"), "snapshot", "restore", str(file), *flags]
     subprocess.run(command, check=True, capture_output=True, timeout=60)
+
+
+def save_and_diverge(cluster, file):
+    write(cluster.members[0], b"saved", 1)
+    assert cluster.ctl("snapshot", "save", str(file), members=cluster.members[:1])
+    write(cluster.members[0], b"later", 1)
+
+
+def test_a_restored_member_is_refused_by_the_cluster_from_before_the_restore(candidate, tmp_path):
+    with MixedCluster(tmp_path, [candidate] * 3) as cluster:
+        first, second, _ = cluster.members
+        save_and_diverge(cluster, tmp_path / "saved.db")
+        cluster.stop_member(first)
+        move_data([first], "", ".old")
+        restore(cluster, first, tmp_path / "saved.db")
+        check_refused(cluster, first)
+        assert "this member was restored" in first.log_path.read_text()
+        eventually(lambda: "the peer was restored" in second.log_path.read_text())
+
+        # It is also refused if it has lost its database, and waits for a repair.
+        (tmp_path / first.name / "member/snap/db").unlink()
+        check_refused(cluster, first, "DAMAGED")
+        move_data([first], "", ".restored")
+        move_data([first], ".old", "")
+        cluster.start_member(first)
+        cluster.check_equal_data(1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_id", [True, False], ids=["with an id", "without an id"])
+def test_an_old_member_that_still_runs_does_not_undo_a_restore(candidate, tmp_path, has_id):
+    with MixedCluster(tmp_path, [candidate] * 3) as cluster:
+        *restored, old = cluster.members
+        save_and_diverge(cluster, tmp_path / "saved.db")
+        if not has_id:
+            cluster.stop_member(old)
+            (tmp_path / old.name / "member/wal/history").unlink()
+            cluster.start_member(old)
+        for member in restored:
+            cluster.kill(member)
+        move_data(restored, "", ".old")
+        for member in restored:
+            restore(cluster, member, tmp_path / "saved.db")
+            cluster.launch(member)
+        for member in restored:
+            cluster.wait_ready(member)
+        write(restored[0], b"new", 1)
+        eventually(lambda: "HISTORY MISMATCH" in fetch(old.endpoint, "/health").text)
+        for member in restored:
+            assert len(parse_metrics(fetch(member.endpoint, "/metrics").text).foreign_peers) == 1
+            with Client(member.endpoint) as client:
+                assert [pair.key for pair in client.range(b"a", range_end=b"z").kvs] == [b"new0", b"saved0"]
 
 
 @pytest.mark.slow
@@ -146,6 +199,20 @@ def test_a_member_that_joins_gets_the_id_and_an_upgraded_one_has_none(candidate,
         assert history_id(joiner) is None
         write(first, b"more", 1)
         cluster.wait_for_revision(22)
+
+
+@pytest.mark.slow
+def test_a_member_that_joins_a_restored_cluster_gets_the_origin(candidate, tmp_path):
+    with MixedCluster(tmp_path, [candidate]) as cluster:
+        (first,) = cluster.members
+        save_and_diverge(cluster, tmp_path / "saved.db")
+        cluster.stop_member(first)
+        move_data([first], "", ".old")
+        restore(cluster, first, tmp_path / "saved.db")
+        cluster.start_member(first)
+        cluster.join(cluster.new_member("joiner", candidate), learner=True)
+        own, passed_on = (tmp_path / name / "member/wal/origin" for name in (first.name, "joiner"))
+        assert own.read_bytes() == passed_on.read_bytes()
 
 
 @pytest.mark.slow

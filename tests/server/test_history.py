@@ -10,6 +10,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.raft.codec import encode_entry
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.history import HISTORY_NAME, NO_HISTORY, REPEAT_S, History
+from etcdpy.server.origin import Lineage
 from etcdpy.server.startup.bootstrap import Layout, _open_history
 from etcdpy.testing.simulation.disk import SimDisk
 
@@ -32,11 +33,22 @@ def start(disk, snapshot_index=0):
     return history
 
 
-def recover(disk, snapshot, log, applied):
-    """Open the history as a start does. `snapshot` and `applied` are pairs of index and term."""
-    head = snapshot and SimpleNamespace(metadata=SimpleNamespace(index=snapshot[0], term=snapshot[1]))
+def recover(disk, snapshot, log, applied, rows=None, failure=None):
+    """Open the history as a start does. `snapshot` and `applied` are pairs of index and term.
+
+    `rows` are those of the database's IDENTITY bucket. A stand-in has a `failure`.
+    """
+    voters = SimpleNamespace(voters=[1, 2, 3])
+    head = snapshot and SimpleNamespace(
+        metadata=SimpleNamespace(index=snapshot[0], term=snapshot[1], conf_state=voters)
+    )
     recovered = SimpleNamespace(encoded=[encode_entry(entry) for entry in log])
-    backend = SimpleNamespace(consistent_index=applied[0], consistent_term=applied[1])
+    backend = SimpleNamespace(
+        consistent_index=applied[0],
+        consistent_term=applied[1],
+        failure=failure,
+        get=lambda _, key: (rows or {}).get(key),
+    )
     return _open_history(Layout(Path("/"), WAL), disk, Logger.silent(), head, recovered, backend)
 
 
@@ -80,21 +92,21 @@ def test_a_damaged_file_counts_as_no_id(disk):
 
 def test_the_id_of_a_snapshot_counts_only_once_that_is_installed(disk):
     history = start(disk)
-    history.offer(50, 0xAA)
+    history.offer(50, Lineage(0xAA))
     assert history.id == after_crash(disk).id == after_crash(disk, 60).id == NO_HISTORY
     restarted = disk.after_crash(random.Random(1))
     assert start(restarted, 50).id == after_crash(restarted, 70).id == 0xAA
-    history.offer(60, 0xBB)
+    history.offer(60, Lineage(0xBB))
     history.snapshot_installed(50)
     assert history.id == after_crash(disk).id == 0xAA
 
 
 def test_a_snapshot_without_an_id_ends_the_deriving_and_keeps_a_known_id(disk):
     history = start(disk)
-    history.offer(40, 0xAA)
+    history.offer(40, Lineage(0xAA))
     history.snapshot_installed(50)
     assert (history.id, history.is_deriving) == (NO_HISTORY, False)
-    history.offer(60, 0xBB)
+    history.offer(60, Lineage(0xBB))
     history.snapshot_installed(60)
     history.snapshot_installed(70)
     assert history.id == 0xBB
@@ -136,9 +148,9 @@ def test_the_id_of_another_log_is_discarded(disk, snapshot, log, applied, is_kep
 def test_a_member_is_refused_when_the_other_voters_are_no_quorum(disk):
     history = start(disk)
     history.derive([FIRST])
-    history.report_peer(2, 0xAA)
-    history.report_peer(9, 0xAA)
+    history.report_peer(2, Lineage(0xAA))
+    history.report_peer(9, Lineage(0xAA))
     assert not history.is_refused([1, 2, 3])
     assert history.is_refused([1, 2])
-    history.report_peer(2, NO_HISTORY)
+    history.report_peer(2, Lineage())
     assert not history.is_refused([1, 2])

@@ -54,7 +54,7 @@ class PeerCalls(LeaderRequests):
 
     @property
     def _headers(self) -> dict[str, str]:
-        return identity_headers(self._member.cluster_id, self._member.history.id)
+        return identity_headers(self._member.cluster_id, self._member.history.lineage)
 
     # Implements `LeaderLink`.
 

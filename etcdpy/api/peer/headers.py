@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from etcdpy.api.peer.errors import Refused
 from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
 from etcdpy.server.history import NO_HISTORY
+from etcdpy.server.origin import UNKNOWN_LINEAGE, Lineage
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -24,6 +25,9 @@ RAFT_TO = "x-raft-to"
 RECORDS_PAGE = "x-etcdpy-records-page"
 # Header with the sender's history id in hexadecimal, if it has one (see `server.history`).
 HISTORY_ID = "x-etcdpy-history-id"
+# Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
+ORIGIN = "x-etcdpy-origin"
+STRICT = ";strict"
 HISTORY_MISMATCH = "history ID mismatch"
 
 # The version that etcd assumes if the header is missing. It is too old, so such a peer is refused.
@@ -69,19 +73,22 @@ def request_headers(member_id: int, cluster_id: int, peer_urls: list[str]) -> di
     }
 
 
-def identity_headers(cluster_id: int, history_id: int) -> dict[str, str]:
-    """Return the headers with our cluster id and, if it is known, our history id."""
+def identity_headers(cluster_id: int, lineage: Lineage) -> dict[str, str]:
+    """Return the headers with our cluster id and, if they are known, our history id and origin."""
     headers = {CLUSTER_ID: f"{cluster_id:x}"}
-    if history_id:
-        headers[HISTORY_ID] = f"{history_id:x}"
+    if lineage.history_id:
+        headers[HISTORY_ID] = f"{lineage.history_id:x}"
+    if lineage.origin is not None:
+        headers[ORIGIN] = f"{lineage.origin:x}{STRICT if lineage.is_strict else ''}"
     return headers
 
 
-def history_of(headers: Mapping[str, str], cluster_id: int) -> int:
-    """Return the history id in the headers, or `NO_HISTORY` if it is absent or the cluster id differs."""
-    if HISTORY_ID not in headers or parse_id(headers.get(CLUSTER_ID, "")) != cluster_id:
-        return NO_HISTORY
-    return parse_id(headers[HISTORY_ID]) or NO_HISTORY
+def lineage_of(headers: Mapping[str, str], cluster_id: int) -> Lineage:
+    """Return the lineage in the headers. It is unknown if the cluster id differs."""
+    if parse_id(headers.get(CLUSTER_ID, "")) != cluster_id:
+        return UNKNOWN_LINEAGE
+    origin, strict, _ = headers.get(ORIGIN, "").partition(STRICT)
+    return Lineage(parse_id(headers.get(HISTORY_ID, "")) or NO_HISTORY, parse_id(origin), bool(strict))
 
 
 def parse_id(text: str) -> int | None:

@@ -1,8 +1,8 @@
 """Serve the requests of other members, with one handler for each path of the peer port.
 
 The statuses, error texts and order of checks match etcd's exactly, because etcd members compare response
-bodies. The only addition is the history id check. It runs first, because a later check could return 410
-(removed member), which makes the sender exit.
+bodies. The only addition is the check of history id and origin. It runs first, because a later check could
+return 410 (removed member), which makes the sender exit.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from etcdpy.api.peer.headers import (
     SERVER_FROM,
     SERVER_VERSION,
     check_request,
-    history_of,
     identity_headers,
+    lineage_of,
     parse_id,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
@@ -41,7 +41,6 @@ from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH
 from etcdpy.server.descriptors import peer_connections_max
-from etcdpy.server.history import is_foreign
 from etcdpy.server.snapshots import BadSnapshot
 from etcdpy.server.space_report import SPACE_PATH
 from etcdpy.state.cluster.founding import FOUNDING_PATH
@@ -55,6 +54,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.transport import PeerTransport
     from etcdpy.config.logs.logger import Logger
     from etcdpy.net.http1.messages import Body, Handler, Request
+    from etcdpy.server.origin import Lineage
 
 # A pipeline message contains at most a few entries of about 1 MiB.
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024
@@ -125,11 +125,11 @@ class PeerListener:
             return error_response(refused.status, refused.text, headers)
 
     def _check_history(self, request: Request) -> None:
-        if is_foreign(self._local_member.history.id, self._history_of(request)):
+        if self._local_member.history.refuses(self._lineage_of(request)):
             raise Refused(412, HISTORY_MISMATCH)
 
-    def _history_of(self, request: Request) -> int:
-        return history_of(request.headers, self._local_member.cluster_id)
+    def _lineage_of(self, request: Request) -> Lineage:
+        return lineage_of(request.headers, self._local_member.cluster_id)
 
     # Raft messages.
 
@@ -170,7 +170,7 @@ class PeerListener:
         await request.start_response({**self._cluster_header(), SERVER_VERSION: ETCD_VERSION})
         writer = remote.attach(kind, request.take_transport())
         request.on_half_close = writer.abort  # the peer has stopped reading
-        remote.check_history(self._history_of(request))
+        remote.check_history(self._lineage_of(request))
         try:
             await writer.closed
         finally:
@@ -195,8 +195,8 @@ class PeerListener:
         transfers.under_way += 1
         try:
             records_page = parse_id(request.headers.get(RECORDS_PAGE, ""))
-            history_id = self._history_of(request)
-            await self._local_member.receive_snapshot(message, upload.rest(), records_page, history_id)
+            lineage = self._lineage_of(request)
+            await self._local_member.receive_snapshot(message, upload.rest(), records_page, lineage)
             ok = True
         except (OSError, BackendError, BadSnapshot, BodyError) as error:
             self._log.error("failed to save an incoming database snapshot", error=str(error))
@@ -300,7 +300,7 @@ class PeerListener:
         return response
 
     def _cluster_header(self) -> dict[str, str]:
-        return identity_headers(self._local_member.cluster_id, self._local_member.history.id)
+        return identity_headers(self._local_member.cluster_id, self._local_member.history.lineage)
 
 
 async def _response_of(

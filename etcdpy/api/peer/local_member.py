@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Protocol
 from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import HISTORY_MISMATCH
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
-from etcdpy.server.history import is_foreign
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
 
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from etcdpy.raft.messages import Message
+    from etcdpy.server.origin import Lineage
     from etcdpy.server.runtime import Runtime
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
@@ -50,13 +50,13 @@ class LocalMember(PeerApi, ABC):
 
     @abstractmethod
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, lineage: Lineage
     ) -> None:
         """Write and fsync the database of a snapshot message, then pass the message to Raft.
 
         Args:
             records_page: the sender's `Database.records_page`, or None if it was not sent.
-            history_id: the sender's history id.
+            lineage: the sender's history id and origin.
 
         Raises:
             OSError: the database could not be stored.
@@ -132,7 +132,7 @@ class LocalMemberAdapter(LocalMember):
         return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, lineage: Lineage
     ) -> None:
         """Store the received database in our format before Raft processes the message."""
         snapshot, member = message.snapshot, self.member
@@ -144,6 +144,6 @@ class LocalMemberAdapter(LocalMember):
         size = await self._uploads.store(message.from_, snapshot, database, records_page)
         member.metrics.received_databases_s.observe(member.clock() - started)
         member.log.info("received and saved database snapshot", **fields, bytes=size)
-        if is_foreign(self.history.id, history_id):
+        if self.history.refuses(lineage):
             raise Refused(412, HISTORY_MISMATCH)
-        self.received_snapshot(message, history_id)
+        self.received_snapshot(message, lineage)

@@ -20,7 +20,7 @@ from etcdpy.api.peer.headers import (
     RAFT_TO,
     RECORDS_PAGE,
     SERVER_VERSION,
-    history_of,
+    lineage_of,
     major_minor,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
@@ -35,7 +35,7 @@ from etcdpy.api.peer.streams import (
 )
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.history import NO_HISTORY, is_foreign
+from etcdpy.server.origin import UNKNOWN_LINEAGE
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.metrics import TransportMetrics
     from etcdpy.config.logs.logger import Logger
     from etcdpy.net.http1.client import ClientResponse, HttpClient
+    from etcdpy.server.origin import Lineage
 
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 
@@ -104,7 +105,7 @@ class RemoteMember:
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
         self._prober = Prober(member_id, self._url, client, log, self._metrics, headers, self._check_response)
-        self._history_id = NO_HISTORY  # the history id that the peer last reported
+        self._lineage = UNKNOWN_LINEAGE  # what the peer last reported
         self._reader_tasks: list[asyncio.Task[None]] = []
         self.active_since: float | None = None
         self.was_active = False
@@ -314,18 +315,18 @@ class RemoteMember:
         )
         return StreamReader(decoder, self._local_member.step, self._metrics, self._metrics_unknown).receive
 
-    # The history id.
+    # The history id and the origin.
 
     def _check_response(self, headers: Mapping[str, str]) -> bool:
-        return self.check_history(history_of(headers, self._local_member.cluster_id))
+        return self.check_history(lineage_of(headers, self._local_member.cluster_id))
 
-    def check_history(self, history_id: int) -> bool:
-        """Record the peer's history id. If it conflicts with ours, close all streams and return False."""
+    def check_history(self, lineage: Lineage) -> bool:
+        """Record the peer's lineage. If it conflicts with ours, close all streams and return False."""
         history = self._local_member.history
-        self._history_id = history_id
+        self._lineage = lineage
         if self._reader_tasks:  # report only members that are in our configuration
-            history.report_peer(self.member_id, history_id)
-        if not is_foreign(history.id, history_id):
+            history.report_peer(self.member_id, lineage)
+        if not history.refuses(lineage):
             return True
         for writer in self._writers.values():
             writer.abort()
@@ -336,8 +337,8 @@ class RemoteMember:
         return False
 
     def recheck_history(self) -> None:
-        """Recheck the peer's history id now that ours is known. Also probe, in case the id has changed."""
-        if self.check_history(self._history_id) and self.active_since is not None:
+        """Recheck the peer's lineage now that ours has changed. Also probe, in case it is out of date."""
+        if self.check_history(self._lineage) and self.active_since is not None:
             self._spawn(self._prober.probe())
 
     # URLs and state of the connection.
@@ -404,7 +405,7 @@ class RemoteMember:
         """Close the streams and cancel all tasks."""
         self._reader_tasks = []
         self._readers.clear()
-        self._local_member.history.report_peer(self.member_id, NO_HISTORY)
+        self._local_member.history.report_peer(self.member_id, UNKNOWN_LINEAGE)
         for kind in list(self._writers):
             self.detach(kind)
         tasks = list(self._tasks)

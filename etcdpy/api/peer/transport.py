@@ -55,8 +55,9 @@ class PeerTransport:
         self._announce_history()
 
     def _announce_history(self) -> None:
-        """Add our history id to the headers that we send to all peers, and recheck the open streams."""
-        self._headers.update(identity_headers(self._local_member.cluster_id, self._local_member.history.id))
+        """Add our lineage to the headers that we send to all peers, and recheck the open streams."""
+        local = self._local_member
+        self._headers.update(identity_headers(local.cluster_id, local.history.lineage))
         for remote in self._remotes.values():
             remote.recheck_history()
 

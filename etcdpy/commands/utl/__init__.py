@@ -8,7 +8,7 @@ defrag, hashkv, migrate, link, verify   the commands of the same names
 backup_file         opens a snapshot or a database copy, with `unpacking` and `file_kind`
 database            reads bbolt files and converts them to LMDB
 stopped_member      reads a member's Raft log and snapshots
-data_directory      creates a data directory atomically
+data_directory      creates a data directory atomically; `content_digest` is the origin of a restored one
 lock                keeps a member from starting while its files are in use
 output              results and log lines
 """

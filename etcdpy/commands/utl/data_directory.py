@@ -18,13 +18,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.utl.content_digest import content_digest
+from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
+from etcdpy.server.origin import ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
+from etcdpy.server.stored_id import encode_id
 from etcdpy.storage import wal
+from etcdpy.storage.backend import BackendError, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -102,6 +107,22 @@ def finish_log(
     log.close()
 
 
+def record_origin(layout: Layout) -> None:
+    """Mark a finished database and log as the beginning of a new history. See `server.origin`.
+
+    Raises:
+        CommandError: the database cannot be written.
+    """
+    try:
+        with open_lmdb(layout.backend) as backend:
+            origin = content_digest(backend)
+            backend.put(Bucket.IDENTITY, RESTORED_KEY, origin.to_bytes(ORIGIN_BYTES, "big"))
+            backend.flush_sync()
+    except BackendError as error:
+        raise CommandError(f"cannot record the origin of the data: {error}") from error
+    wal.replace_file(wal.RealFiles(), layout.wal_dir / ORIGIN_NAME, encode_id(origin))
+
+
 def _require_absent(layout: Layout) -> None:
     """Remove the leftovers of an unfinished run. Raise CommandError if the directories hold other files."""
     if _is_occupied(layout.data_dir):
@@ -141,12 +162,14 @@ def _remove_directories(created: list[Path]) -> None:
 
 
 def _move_segments(staged: Path, target: Path) -> None:
-    """Move the WAL segments to their final directory.
+    """Move the WAL segments and the origin to their final directory.
 
     The newest segment is moved first, because a reader can detect missing segments at the start of a log but
     not at the end.
     """
     for segment in sorted(staged.glob("*.wal"), reverse=True):
         segment.rename(target / segment.name)
+    if (staged / ORIGIN_NAME).exists():
+        (staged / ORIGIN_NAME).rename(target / ORIGIN_NAME)
     shutil.rmtree(staged.parent)
     sync_path(target)

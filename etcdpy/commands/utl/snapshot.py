@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
+from etcdpy.commands.utl.data_directory import (
+    create_data_directory,
+    create_log,
+    finish_log,
+    record_origin,
+    resolve_layout,
+)
 from etcdpy.commands.utl.database import Position, require_exists, write_database
 from etcdpy.commands.utl.file_kind import damaged
 from etcdpy.commands.utl.live_keys import LiveKeys
@@ -127,7 +133,7 @@ def write_member(
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
     identity_rows: Iterable[tuple[bytes, bytes]] = (),
 ) -> None:
-    """Write the local member's database and log for a new cluster. See `write_database`."""
+    """Write the local member's database, log and origin for a new cluster. See `write_database`."""
     members = {member.id: member for member in cluster.members}
     head = Snapshot(
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
@@ -146,6 +152,7 @@ def write_member(
     state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
     log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)
     finish_log(staging, log, head, [], state)
+    record_origin(staging)
 
 
 def _first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:

@@ -16,6 +16,7 @@ from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.port import peer_client
 from etcdpy.operations.join.waiting_port import WaitingPort
 from etcdpy.server.force_flag import FORCED_NAME
+from etcdpy.server.origin import Lineage
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
@@ -95,7 +96,7 @@ async def _has_data(client: HttpClient, stored: StoredCluster, voter: MemberReco
     If the voter is running but a certificate is rejected, assume that the voter has the data.
     """
     cluster_id = stored.identity.cluster_id
-    headers = identity_headers(cluster_id, stored.history_id)
+    headers = identity_headers(cluster_id, Lineage(stored.history_id))
     for url in voter.peer_urls:
         try:
             answer = await client.request(

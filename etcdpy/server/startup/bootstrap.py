@@ -32,6 +32,7 @@ from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
+from etcdpy.server.origin import ORIGIN_NAME, RESTORED_KEY
 from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
@@ -346,7 +347,7 @@ def _open_history(
     recovered: wal.Recovered,
     backend: Backend,
 ) -> History:
-    """Load the history ID. It may be derived later if the WAL proves that no request has been applied yet."""
+    """Load the history ID and the origin. The ID is derived later if provably no request has been applied."""
     index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
     history = History(files, where.wal_dir, log, index)
     # The bootstrap term has no leader, so a snapshot in that term can only come from a restore.
@@ -357,6 +358,8 @@ def _open_history(
         return (raft_codec.decode_entries([encoded])[0] for encoded in recovered.encoded)
 
     history.verify(entries())
+    restored_voters = 0 if snapshot is None else len(snapshot.metadata.conf_state.voters)
+    history.verify_origin(restored_voters, _origin_of(backend))
     for entry in entries():
         if entry.index > backend.consistent_index or is_request(entry):
             break
@@ -365,6 +368,13 @@ def _open_history(
     # missing entries may have been requests.
     history.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
     return history
+
+
+def _origin_of(backend: Backend) -> int | None:
+    """Return the origin that a restore has noted in the database, or 0. Return None for a stand-in."""
+    if backend.failure is not None:
+        return None
+    return int.from_bytes(backend.get(Bucket.IDENTITY, RESTORED_KEY) or b"", "big")
 
 
 def check_no_database(where: Layout, databases: Databases) -> None:
@@ -512,7 +522,8 @@ def _create_wal(
     The WAL and its entries are created atomically. Otherwise a crash in between would leave a member with a
     cluster ID but no member list. That list may have come from DNS or a discovery service.
     """
-    for name in (HISTORY_NAME, FORCED_NAME):  # left over if only the segments of an old WAL were deleted
+    # These files are left over if only the segments of an old WAL were deleted.
+    for name in (HISTORY_NAME, ORIGIN_NAME, FORCED_NAME):
         wal.remove_file(files, where.wal_dir / name)
     metadata = Metadata(NodeID=cluster.local.id, ClusterID=cluster.id).SerializeToString()
     entries = first_entries(cluster) if is_founder else []

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
 
     from etcdpy.raft.messages import Message
+    from etcdpy.server.origin import Lineage
     from etcdpy.server.peer_api import Respond
     from etcdpy.storage.backend import BackendError
     from etcdpy.testing.simulation.machine import Process
@@ -149,7 +150,7 @@ class SimLocalMember(LocalMember):
         return replace(message, snapshot=head), database
 
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, lineage: Lineage
     ) -> None:
         """Store the received database, then process the snapshot message."""
         if message.snapshot is None or not self.wants_snapshot(message):
@@ -163,4 +164,4 @@ class SimLocalMember(LocalMember):
         if self.member.state.applier.is_busy:
             self._world.events["snapshot during a large entry"] += 1
         self._process.machine.received[message.snapshot.index] = received
-        self.received_snapshot(message, history_id)
+        self.received_snapshot(message, lineage)

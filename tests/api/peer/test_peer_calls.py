@@ -13,6 +13,7 @@ from aiohttp.test_utils import RawTestServer
 from etcdpy.api.peer.calls import PeerCalls, try_urls
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.origin import Lineage
 
 if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
@@ -43,7 +44,7 @@ def test_request_to_a_frozen_leader_is_sent_again_to_the_new_leader() -> None:
             members = {id_: SimpleNamespace(id=id_, peer_urls=urls[id_]) for id_ in urls}
             member: Any = SimpleNamespace(
                 cluster_id=1,
-                history=SimpleNamespace(id=0),
+                history=SimpleNamespace(lineage=Lineage()),
                 leader_id=FROZEN,
                 clock=time.monotonic,
                 request_timeout_s=3600.0,

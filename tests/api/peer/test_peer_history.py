@@ -100,6 +100,41 @@ def test_different_ids_end_all_traffic(known_before):
     run(scenario)
 
 
+def test_a_restored_member_exchanges_no_message_with_other_data():
+    async def scenario():
+        async with pair() as (restored, old):
+            restored.member.history.is_deriving = True
+            restored.member.history.verify_origin(3, 0xAA)
+            restored.member.history.on_learned()
+            restored.transport.add(2, [old.url])
+            old.transport.add(1, [restored.url])
+            for sender, receiver in ((old, restored), (restored, old)):  # before any response has arrived
+                sender.transport.send([heartbeat(receiver.member.member_id, sender.member.member_id)])
+            assert await old.member.unreachable.get() == 1
+            assert await restored.member.unreachable.get() == 2
+            assert old.member.received.empty()
+            assert restored.member.received.empty()
+            assert (restored.member.history.foreign, old.member.history.foreign) == ({2: 0}, {1: 0})
+
+    run(scenario)
+
+
+def test_streams_close_when_an_empty_member_gets_other_data_without_an_id():
+    async def scenario():
+        async with pair() as (restored, empty):
+            for peer, origin in ((restored, 0xAA), (empty, 0)):
+                await peer.stop()
+                peer.member.history.is_deriving = True
+                peer.member.history.verify_origin(3 if origin else 0, origin)
+                await peer.start()
+            await connect(restored, empty)
+            empty.member.history.snapshot_installed(9)
+            assert not empty.transport.find(1).has_streams
+            await wait_until(lambda: restored.member.history.foreign)
+
+    run(scenario)
+
+
 def test_a_removed_member_of_another_history_is_not_ended():
     async def scenario():
         async with pair() as (one, two):

@@ -30,6 +30,7 @@ from etcdpy.net.http1.listening import close_listeners
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
 from etcdpy.server.history import History
+from etcdpy.server.origin import Lineage
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.api.rpc.listening import LogRecorder
 from tests.api.rpc.listening import Peer as RawPeer
@@ -112,7 +113,7 @@ class FakeMember:
         done(200, b"false")
 
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, lineage: Lineage
     ) -> None:
         assert records_page in (None, FakeDatabase.records_page)
         self.databases.append(b"".join([chunk async for chunk in database]))

@@ -1,0 +1,94 @@
+"""A restore's origin depends on the restored content, and on nothing in which equal members differ."""
+
+import pytest
+
+from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
+from etcdpy.commands.utl.database import Contents
+from etcdpy.commands.utl.snapshot import write_member
+from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.lease_pb2 import Lease
+from etcdpy.server.origin import ORIGIN_NAME
+from etcdpy.state.cluster.bootstrap import new_cluster
+from etcdpy.state.cluster.urls import parse_initial_cluster
+from etcdpy.state.mvcc.records import TOMBSTONE_MARK, encode_revision
+
+LEASE = (7).to_bytes(8, "big")
+READ, WRITE = Permission(key=b"a"), Permission(key=b"a", permType=Permission.WRITE)
+
+
+def put(revision, key, value, created, version):
+    record = KeyValue(key=key, value=value, create_revision=created, mod_revision=revision, version=version)
+    return {encode_revision(revision): record.SerializeToString()}
+
+
+REPLACED, CURRENT = put(2, b"a", b"old", 2, 1), put(3, b"a", b"new", 2, 2)
+DELETED = put(4, b"b", b"gone", 4, 1)
+TOMBSTONE = {encode_revision(5) + TOMBSTONE_MARK: KeyValue(key=b"b").SerializeToString()}
+COMPACTED = {b"scheduledCompactRev": encode_revision(5)}
+BASE = {
+    "key": REPLACED | CURRENT | DELETED | TOMBSTONE,
+    "meta": {b"consistent_index": (20).to_bytes(8, "big")},
+    "lease": {LEASE: Lease(ID=7, TTL=60).SerializeToString()},
+    "authUsers": {b"u": User(name=b"u", password=b"hash").SerializeToString()},
+    "authRoles": {b"r": Role(name=b"r", keyPermission=[READ, WRITE]).SerializeToString()},
+}
+
+
+def origin(directory, *, name="m1", bump=0, wal_dir="", **changes):
+    rows = BASE | changes
+    buckets = {one.encode(): (lambda one=one: sorted(rows[one].items())) for one in rows}
+    cluster = new_cluster(parse_initial_cluster("m1=http://127.0.0.1:1,m2=http://127.0.0.1:2"), "t", name)
+    layout = resolve_layout(str(directory), wal_dir)
+    with create_data_directory(layout) as staging:
+        write_member(Contents(buckets, len(rows["key"]), 0), staging, cluster, bump)
+    return (layout.wal_dir / ORIGIN_NAME).read_bytes()
+
+
+@pytest.fixture(scope="module")
+def base(tmp_path_factory):
+    return origin(tmp_path_factory.mktemp("base"))
+
+
+EQUAL = {
+    "another member": {"name": "m2"},
+    "a later index": {"meta": {b"consistent_index": (21).to_bytes(8, "big"), b"storageVersion": b"3.6.0"}},
+    "during a compaction": {"key": CURRENT | DELETED | TOMBSTONE, "meta": COMPACTED},
+    "after a compaction": {"key": CURRENT | TOMBSTONE, "meta": COMPACTED},
+    "after an older etcd's compaction": {"key": CURRENT, "meta": COMPACTED},
+    "a lease checkpoint": {"lease": {LEASE: Lease(ID=7, TTL=60, RemainingTTL=9).SerializeToString()}},
+    "other encodings of accounts": {
+        "auth": {b"authEnabled": b"\x00"},
+        "authUsers": {b"u": User(name=b"u", password=b"hash", options=UserAddOptions()).SerializeToString()},
+        "authRoles": {b"r": Role(name=b"r", keyPermission=[WRITE, READ]).SerializeToString()},
+    },
+}
+DIFFERENT = {
+    "value": {"key": BASE["key"] | put(3, b"a", b"other", 2, 2)},
+    "key": {"key": BASE["key"] | put(2, b"c", b"old", 2, 1)},
+    "revision": {"key": REPLACED | CURRENT},
+    "bump": {"bump": 100},
+    "lease": {"lease": {}},
+    "alarm": {"alarm": {b"\x08\x01\x10\x01": b""}},
+    "authentication": {"auth": {b"authEnabled": b"\x01"}},
+    "password": {"authUsers": {b"u": User(name=b"u", password=b"other").SerializeToString()}},
+    "permission": {"authRoles": {b"r": Role(name=b"r", keyPermission=[READ]).SerializeToString()}},
+}
+
+
+@pytest.mark.parametrize("case", EQUAL)
+def test_equal_content_has_one_origin(base, tmp_path, case):
+    assert origin(tmp_path, **EQUAL[case]) == base
+
+
+@pytest.mark.parametrize("case", DIFFERENT)
+def test_different_content_has_another_origin(base, tmp_path, case):
+    assert origin(tmp_path, **DIFFERENT[case]) != base
+
+
+def test_the_origin_moves_to_a_separate_log_directory(base, tmp_path):
+    assert origin(tmp_path / "data", wal_dir=str(tmp_path / "log")) == base
+
+
+def test_the_digest_is_the_same_in_every_release(base):
+    assert base.split()[0] == b"811a050929ed6ada"
