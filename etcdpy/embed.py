@@ -63,10 +63,11 @@ from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap
+from etcdpy.server.startup.advice import with_way_out
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.root_user import create_root_user
-from etcdpy.state.auth import AuthError
+from etcdpy.state.auth import AuthError, CorruptAuth
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.cluster.urls import parse_urls
@@ -114,6 +115,8 @@ StartError = (
     StartFailed,
     OSError,
 )
+# The startup errors that are caused by damaged data, so that every later start fails too.
+_DAMAGED_DATA = (BackendCorrupt, MalformedMessage, CorruptMembership, CorruptExtension, CorruptAuth)
 
 
 class Server:
@@ -556,7 +559,10 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     try:
         server = starting.result()
     except StartError as error:
-        log.error("failed to start etcd", error=error_text(error))
+        text = error_text(error)
+        if isinstance(error, _DAMAGED_DATA):
+            text = with_way_out(text, config.data_dir)
+        log.error("failed to start etcd", error=text)
         return _exit_status(error)
     except Exception as error:
         crash_note.write(error)

@@ -15,7 +15,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
-from etcdpy.storage.backend import BackendCorrupt
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.bolt import write_file
 from etcdpy.testing.cluster import MemberFailed
 from tests.support.client import Client
@@ -131,9 +131,32 @@ def test_longer_log_of_another_cluster_is_refused(directory: Path, tmp_path: Pat
 def test_file_that_is_not_a_database_is_refused(directory: Path) -> None:
     (directory / "member" / "snap" / "db").write_bytes(b"garbage!" * 5000)
     with pytest.raises(
-        BackendCorrupt, match=r"db is damaged: it is not a database of etcdpy\. Remove this member"
+        BackendCorrupt, match=r"db is damaged: it is not a database of etcdpy\. No other member"
     ):
         run_member(directory, 1)
+
+
+def test_a_single_member_is_advised_to_salvage(directory: Path) -> None:
+    (directory / "member" / "snap" / "db").write_bytes(b"garbage!" * 5000)
+    with pytest.raises(BackendCorrupt, match=f"`etcdpyutl salvage {directory} --data-dir=NEW`") as refused:
+        run_member(directory, 1)
+    assert "add it again" not in str(refused.value)
+
+
+def test_the_advice_has_conditions_if_the_size_of_the_cluster_is_unknown(directory: Path) -> None:
+    shutil.rmtree(directory / "member" / "wal")
+    with pytest.raises(DataDirectoryError, match=r"has other voting.*add it again.*the only one.*salvage"):
+        run_member(directory, 1)
+
+
+def test_a_start_that_cannot_decode_a_row_logs_the_way_out(candidate: Kind, tmp_path: Path) -> None:
+    with Server(candidate, tmp_path) as server:
+        server.stop()
+        backend = Backend.open(server.data_directory / "member" / "snap" / "db")
+        backend.put(Bucket.AUTH_USERS, b"user", b"\xff")
+        backend.close()
+        with pytest.raises(MemberFailed, match=r"cannot be decoded.*the only one.*etcdpyutl salvage"):
+            server.start()
 
 
 def test_truncated_database_is_refused(directory: Path) -> None:
@@ -148,7 +171,7 @@ def test_database_with_empty_pages_is_refused(directory: Path) -> None:
     size = database.stat().st_size
     os.truncate(database, 2 * PAGE_BYTES)
     os.truncate(database, size)
-    with pytest.raises(BackendCorrupt, match=r"db is damaged: .*MDB_CORRUPTED.* Remove this member"):
+    with pytest.raises(BackendCorrupt, match=r"db is damaged: .*MDB_CORRUPTED.* No other member"):
         run_member(directory, 1)
 
 

@@ -1,5 +1,6 @@
 """What a member does once, when it starts.
 
+advice              what errors tell the operator of a member whose data cannot be used
 bootstrap           creates or opens the data directory, and recovers the state and the Raft node
 crash_note          makes the start after a crash check the database
 databases           opens the database file, or replaces it with the database from a snapshot

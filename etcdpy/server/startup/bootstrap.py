@@ -36,6 +36,7 @@ from etcdpy.server.origin import ORIGIN_NAME, RESTORED_KEY
 from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
+from etcdpy.server.startup.advice import way_out
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.state import State
 from etcdpy.state.auth import AuthStore
@@ -239,7 +240,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     _check_version(state)
     is_alone = state.membership.conf_state().voters == [identity.member_id]
     if is_alone or config.force_new_cluster:
-        _check_log_end(wal_log, backend)
+        _check_log_end(wal_log, backend, where)
     if config.force_new_cluster and not is_new:
         _force_new_cluster(config, identity, state, wal_log, recovered)
         log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
@@ -300,9 +301,12 @@ def _stand_in_state(
     error: Exception,
 ) -> State:
     """Return a halted state that waits for a repair. If no repair is possible, raise `error` with advice."""
-    if config.auto_maintenance and not config.force_new_cluster:
+    is_alone: bool | None = True  # a member that is forced has the last copy
+    if not config.force_new_cluster:
         backend = platform.databases.open_stand_in()
-        if len(fill_stand_in(backend, snapshot, recovered, config.max_learners)) > 1:
+        membership = fill_stand_in(backend, snapshot, recovered, config.max_learners)
+        is_alone = len(membership.voters) == 1 if membership.voters else None
+        if config.auto_maintenance and len(membership) > 1:
             state = build_state(config, backend, platform)
             state.damage.add(Finding(str(error)))
             state.damage.lose_file()
@@ -310,10 +314,7 @@ def _stand_in_state(
             return state
         backend.abandon()
     kind = LostDatabase if isinstance(error, LostDatabase) else BackendCorrupt
-    raise kind(
-        f"{error}. Remove this member from the cluster and add it again with an empty data directory, or "
-        "restore it from a snapshot"
-    ) from error
+    raise kind(f"{error}. {way_out(config.data_dir, is_alone=is_alone)}") from error
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
@@ -387,8 +388,7 @@ def check_no_database(where: Layout, databases: Databases) -> None:
     if index:
         raise DataDirectoryError(
             f"{where.backend} is at index {index}, but there is no log in {where.wal_dir}: is it elsewhere "
-            "(--wal-dir)? Without it, remove this member from the cluster and add it again with an empty "
-            "data directory, or restore it from a snapshot"
+            f"(--wal-dir)? Without it, the member cannot start. {way_out(where.data_dir, is_alone=None)}"
         )
 
 
@@ -578,11 +578,12 @@ def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None
         raise DataDirectoryError(
             f"{backend.path} is the database of member {stored_ids[0]:x} of cluster {stored_ids[1]:x}, but "
             f"the log in {where.wal_dir} is that of member {ids[0]:x} of cluster {ids[1]:x}: use a "
-            "data directory and a WAL directory of the same member, or restore this member from a snapshot"
+            "data directory and a WAL directory of the same member. Otherwise this data cannot be used. "
+            + way_out(where.data_dir, is_alone=None)
         )
 
 
-def _check_log_end(log: wal.Log, backend: Backend) -> None:
+def _check_log_end(log: wal.Log, backend: Backend, where: Layout) -> None:
     """Check that a single-member cluster's WAL contains every entry that the database has applied.
 
     In a larger cluster, the database is allowed to be ahead of an unsynced WAL, because the other members
@@ -593,8 +594,8 @@ def _check_log_end(log: wal.Log, backend: Backend) -> None:
     if applied > last:
         raise DataDirectoryError(
             f"adjusted commit index {applied} exceeds the last WAL entry index {last}: {log.directory} has "
-            f"lost entries that {backend.path} contains, or is another member's. Restore this member from a "
-            "snapshot"
+            f"lost entries that {backend.path} contains, or is another member's. "
+            + way_out(where.data_dir, is_alone=True)
         )
 
 

@@ -1,0 +1,33 @@
+"""What an operator can do about a member whose data cannot be used.
+
+A restore begins a new cluster, so it is the wrong remedy for one member of several.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+_REPLACE = "remove this member from the cluster and add it again with an empty data directory"
+_SALVAGE = "etcdpyutl salvage"
+
+
+def way_out(data_dir: Path, *, is_alone: bool | None) -> str:
+    """Return the advice as sentences, without the last period.
+
+    Args:
+        is_alone: whether the member has the only copy of the data. None if that is unknown.
+    """
+    rescue = f"keep what is intact with `{_SALVAGE} {data_dir} --data-dir=NEW`, or restore a backup"
+    if is_alone is None:
+        return f"If the cluster has other voting members, {_REPLACE}. If this is the only one, {rescue}"
+    return f"No other member can replace this data: {rescue}" if is_alone else _REPLACE.capitalize()
+
+
+def with_way_out(text: str, data_dir: Path) -> str:
+    """Append the advice for a cluster of unknown size to an error's text, unless the text has advice."""
+    if _SALVAGE in text or _REPLACE in text.lower():
+        return text
+    return f"{text.removesuffix('.')}. {way_out(data_dir, is_alone=None)}"
