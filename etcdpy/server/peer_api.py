@@ -66,6 +66,8 @@ class PeerApi:
         self.history = member.history
         # By member: True while a database is being sent for its repair, and False after that has failed.
         self._is_repairing: dict[int, bool] = {}
+        # The peer URLs of the members whose records have none (see `repair.stand_in`).
+        self.reported_urls: dict[int, tuple[str, ...]] = {}
 
     # Raft.
 
@@ -138,6 +140,14 @@ class PeerApi:
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member has been permanently removed from the cluster."""
         return self.member.state.membership.is_removed(member_id)
+
+    def report_urls(self, member_id: int, urls: list[str]) -> bool:
+        """Note the peer URLs that a member has sent if its record has none. Return whether it has none."""
+        record = self.member.state.membership.get(member_id)
+        if record is None or record.peer_urls:
+            return False
+        self.reported_urls[member_id] = tuple(urls)
+        return True
 
     def permanently_removed(self) -> None:
         """Stop this member because a peer reports that it has been removed from the cluster.

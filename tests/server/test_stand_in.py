@@ -2,10 +2,31 @@
 
 import pytest
 
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendCorrupt
-from tests.server.test_repair_cluster import Cluster
+from tests.server.test_repair_cluster import Cluster, value
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
+
+
+def test_a_member_whose_snapshot_has_no_members_is_repaired():
+    cluster = Cluster(snapshot_count=2)
+    leader, follower, _ = cluster.roles
+    machine = follower.machine
+    files = wal.SnapshotFiles(layout(machine.config).snap_dir, files=machine.disk)
+    snapshots = list(files.valid_snapshots())
+    assert snapshots
+    for snapshot in snapshots:
+        snapshot.ClearField("data")
+        files.save(snapshot)
+    follower = cluster.restart(follower, is_unreadable=True)
+    assert len(follower.node.conf_state.voters) == 3
+    assert not any(one.peer_urls for one in follower.member.state.membership.members)
+    cluster.await_repair()
+    cluster.put(follower, b"a", b"2")
+    assert value(follower, b"a") == b"2"
+    assert follower.member.state.membership.members == leader.member.state.membership.members
 
 
 def test_a_member_of_several_that_cannot_start_is_advised_a_replacement():

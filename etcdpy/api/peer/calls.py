@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -148,7 +149,7 @@ class PeerCalls(LeaderRequests):
                 self._member.run(refused)
 
         if source is not None:
-            self._spawn(request(source.peer_urls))
+            self._spawn(request(self._with_urls(source).peer_urls))
 
     def _repair_request(
         self, method: str, path: str, index: int
@@ -170,10 +171,15 @@ class PeerCalls(LeaderRequests):
     ) -> None:
         """Call `fetch` for each other member, then pass the results to `done`, keyed by member id."""
         members = self._member.state.membership.members
-        others = [member for member in members if member.id != self._member.member_id]
+        others = [self._with_urls(member) for member in members if member.id != self._member.member_id]
         results = await asyncio.gather(*(fetch(member) for member in others))
         by_id = {member.id: result for member, result in zip(others, results, strict=True)}
         self._member.run(lambda: done(by_id))
+
+    def _with_urls(self, peer: MemberRecord) -> MemberRecord:
+        if peer.peer_urls:
+            return peer
+        return replace(peer, peer_urls=self._local_member.reported_urls.get(peer.id, ()))
 
     async def _fetch_version(self, urls: tuple[str, ...]) -> Version | None:
         versions = await fetch_version_fields(self._client, urls, self._headers)

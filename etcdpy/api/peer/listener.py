@@ -213,7 +213,11 @@ class PeerListener:
         """Store the URLs of a sender that is not in our configuration yet, so that we can respond to it."""
         sender = parse_id(request.headers.get(SERVER_FROM, ""))
         urls = [url for url in request.headers.get(PEER_URLS, "").split(",") if url]
-        if sender is not None and urls:
+        if sender is None or not urls:
+            return
+        if self._local_member.report_urls(sender, urls):
+            self._transport.add(sender, urls)
+        else:
             self._transport.add_unconfigured(sender, urls)
 
     # Other requests.

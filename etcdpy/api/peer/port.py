@@ -101,6 +101,8 @@ class PeerPort:
             if membership.is_removed(member_id):
                 transport.remove(member_id)
         for member in membership.members:
+            if not member.peer_urls:  # the listener adds it when it connects
+                continue
             remote = transport.find(member.id)
             if remote is None:
                 transport.add(member.id, member.peer_urls)

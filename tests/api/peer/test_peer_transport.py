@@ -88,6 +88,9 @@ class FakeMember:
     def is_removed(self, member_id: int) -> bool:
         return member_id in self.removed
 
+    def report_urls(self, member_id: int, urls: list[str]) -> bool:
+        return False
+
     def permanently_removed(self) -> None:
         self.is_told_removed.set()
 
