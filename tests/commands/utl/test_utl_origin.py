@@ -12,6 +12,10 @@ from etcdpy.server.origin import ORIGIN_NAME
 from etcdpy.state.cluster.bootstrap import new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.state.mvcc.records import TOMBSTONE_MARK, encode_revision
+from tests.support.client import Client
+from tests.support.quorum import MixedCluster
+
+from .conftest import fill
 
 LEASE = (7).to_bytes(8, "big")
 READ, WRITE = Permission(key=b"a"), Permission(key=b"a", permType=Permission.WRITE)
@@ -88,6 +92,22 @@ def test_different_content_has_another_origin(base, tmp_path, case):
 
 def test_the_origin_moves_to_a_separate_log_directory(base, tmp_path):
     assert origin(tmp_path / "data", wal_dir=str(tmp_path / "log")) == base
+
+
+@pytest.mark.cluster
+@pytest.mark.external
+def test_snapshots_of_etcd_and_etcdpy_have_one_origin(reference, candidate, utl, tmp_path):
+    origins = set()
+    with MixedCluster(tmp_path, [reference, candidate]) as cluster:
+        with Client(cluster.members[0].endpoint) as client:
+            fill(client)
+        for member in cluster.members:
+            assert cluster.ctl("get", "big", members=[member])  # waits until the member has applied all
+            file, data_dir = tmp_path / f"{member.name}.db", tmp_path / f"{member.name}.restored"
+            assert cluster.ctl("snapshot", "save", str(file), members=[member])
+            utl.run_ok("snapshot", "restore", file, f"--data-dir={data_dir}")
+            origins.add((data_dir / "member" / "wal" / ORIGIN_NAME).read_bytes())
+    assert len(origins) == 1
 
 
 def test_the_digest_is_the_same_in_every_release(base):
