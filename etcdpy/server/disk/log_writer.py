@@ -74,6 +74,7 @@ class LogWrite:
     """A job that appends entries and hard state to the log.
 
     It can run in one step (`__call__`), or in two with an asynchronous sync between them (`begin`, `end`).
+    An unchanged hard state is repeated, because only that record shows recovery where an append ends.
 
     Attributes:
         synced_entries: number of entries that one sync makes durable; 0 if the job cannot run in two steps.
@@ -94,11 +95,11 @@ class LogWrite:
             self.size_bytes += len(encoded)
 
     def __call__(self) -> None:
-        self._log.append(self._entries, self._state, sync=self._sync)
+        self._log.append(self._entries, self._state or self._log.hard_state, sync=self._sync)
 
     def begin(self) -> int:
         """Write without syncing. Return the descriptor of the file to sync."""
-        self._log.append(self._entries, self._state, sync=False)
+        self._log.append(self._entries, self._state or self._log.hard_state, sync=False)
         return self._log.begin_sync()
 
     def sync(self) -> None:

@@ -12,6 +12,7 @@ Invariants:
 - Records are only appended. If an index appears more than once, the last entry with that index wins.
 - A snapshot file is on disk before its record is appended to the log.
 - Recovery discards only a torn final write. Damage to data known to be fsynced is an error.
+- At most one append is not yet fsynced.
 - After a failed write or fsync, the log rejects all further writes (`LogFailed`).
 - Segments are removed oldest first, and only when a snapshot covers all their entries.
 - One thread at a time writes. Other threads read only entries that are committed and saved.
@@ -22,6 +23,7 @@ Read `log` first.
     log               appending, fsync, starting new segments and removing old ones
     recovery          the replay at startup, and its consistency checks
     torn_write        telling a torn final write from corruption
+    later_append      finding records after a hole, which prove that it is corruption
     record            the bytes of a record, and the CRC chain
     segment           naming, locking and preallocating segment files
     snapshot_files    the `.snap` files
@@ -44,7 +46,7 @@ from etcdpy.storage.wal.errors import (
 )
 from etcdpy.storage.wal.files import Files, RealFiles, remove_file, replace_file
 from etcdpy.storage.wal.log import SEGMENT_BYTES, SEGMENTS_MAX, Log, exists, snapshot_records
-from etcdpy.storage.wal.recovery import Recovered, SnapshotRecord
+from etcdpy.storage.wal.recovery import DiscardedTail, Recovered, SnapshotRecord
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot, encode_snapshot
 
 __all__ = [
@@ -52,6 +54,7 @@ __all__ = [
     "EntryReader",
     "EntryUnavailable",
     "Recovered",
+    "DiscardedTail",
     "SnapshotRecord",
     "SnapshotFiles",
     "encode_snapshot",

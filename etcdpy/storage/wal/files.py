@@ -19,6 +19,8 @@ from etcdpy.foundation.fsync import sync_data, sync_path
 if TYPE_CHECKING:
     from pathlib import Path
 
+SECTOR_BYTES: Final = 512
+
 
 class Files(Protocol):
     """File system operations. They raise `OSError`."""

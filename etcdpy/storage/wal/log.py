@@ -23,8 +23,10 @@ from etcdpy.storage.wal.files import Files, RealFiles, write_all, write_file
 from etcdpy.storage.wal.metrics import WalMetrics
 from etcdpy.storage.wal.record import RecordKind, encode_record, encode_records
 from etcdpy.storage.wal.recovery import (
+    DiscardedTail,
     Recovered,
     Recovery,
+    SegmentScan,
     SnapshotRecord,
     read_snapshot_records,
     scan_segments,
@@ -36,6 +38,7 @@ from etcdpy.storage.wal.segment import (
     prepare_segment,
     select_segments,
 )
+from etcdpy.storage.wal.torn_write import content_end
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -139,7 +142,10 @@ class Log:
         return log, recovered
 
     def append(self, entries: Sequence[tuple[int, bytes]], hard_state: bytes | None, *, sync: bool) -> None:
-        """Write (index, encoded entry) pairs, then the hard state. With `sync`, also fsync them."""
+        """Write (index, encoded entry) pairs, then the hard state.
+
+        With `sync`, also fsync them. Otherwise they are fsynced before the next write at the latest.
+        """
         self._prepare_write()
         frames, crc, last_index = self._encode(entries, hard_state)
         offset, crc_before = self._offset, self._crc
@@ -172,6 +178,11 @@ class Log:
         if hard_state is not None:
             crc = encode_records(frames, RecordKind.STATE, [(0, hard_state)], crc)
         return frames, crc, last_index
+
+    @property
+    def hard_state(self) -> bytes | None:
+        """The last hard state that was written, if any."""
+        return self._hard_state or None
 
     @property
     def is_full(self) -> bool:
@@ -314,15 +325,21 @@ class Log:
         self._metadata, self._hard_state = recovered.metadata, recovery.hard_state_bytes
         self.last_index, self._runs = recovery.last_index, recovery.runs
         with self._final_errors():
-            if scan.torn:  # keep a copy for the operator
-                recovered.repaired = scan.path.with_name(scan.path.name + ".broken")
-                write_file(files, recovered.repaired, files.read(scan.path))
+            if scan.torn:
+                recovered.discarded = tail = self._keep_torn_write(scan)
+                recovered.repaired = tail.copy
             self._clear_tail()
         if self._hard_state:
             # Append the hard state to mark all earlier records as fsynced. If they are damaged later,
             # recovery will not mistake that for a torn write.
             self.append([], self._hard_state, sync=True)
         return recovered
+
+    def _keep_torn_write(self, scan: SegmentScan) -> DiscardedTail:
+        """Save a copy of a segment that ends in a torn write, for the operator."""
+        data, copy = scan.record.data, scan.path.with_name(scan.path.name + ".broken")
+        write_file(self._files, copy, data)
+        return DiscardedTail(scan.path, self._offset, content_end(data) - self._offset, copy)
 
     def _clear_tail(self) -> None:
         """Overwrite the rest of the segment with zeros, and remove temporary files.
@@ -342,6 +359,8 @@ class Log:
         assert self._segments, f"{self.directory} is closed"
         if self._failure is not None:
             raise self._fail(self._failure)
+        if self._unsynced:  # recovery takes an append as proof that the one before it was fsynced
+            self.sync()
         if self._offset >= self._segment_bytes:
             with self._final_errors():
                 self._cut()

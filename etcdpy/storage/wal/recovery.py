@@ -60,18 +60,29 @@ class SnapshotRecord:
         return message.SerializeToString()
 
 
+@dataclass(slots=True, frozen=True)
+class DiscardedTail:
+    """A torn write that was removed from the end of a segment. `copy` is a copy of the original segment."""
+
+    path: Path
+    offset: int
+    size_bytes: int
+    copy: Path
+
+
 @dataclass(slots=True)
 class Recovered:
     """The contents of a log after a snapshot.
 
-    `encoded` holds the entries as they were written. If a torn write was removed, `repaired` is the path of a
-    copy of the original segment.
+    `encoded` holds the entries as they were written. If a torn write was removed, `discarded` describes it,
+    and `repaired` is the path of a copy of the original segment.
     """
 
     metadata: bytes
     hard_state: raft_pb2.HardState | None
     encoded: list[bytes]
     repaired: Path | None = None
+    discarded: DiscardedTail | None = None
 
     @property
     def entries(self) -> list[raft_pb2.Entry]:
@@ -107,10 +118,10 @@ class SegmentScan:
                 return True
             if content_end(reader.data) <= reader.offset:
                 return False
-            reason = "there is data after the last record"
+            reason = "the log has a hole, with more data after it"
         except BadRecord as bad:
             reason = bad.reason
-        if not (self._newest and is_torn(reader.data, reader.offset)):
+        if not (self._newest and is_torn(reader.data, reader.offset, self.name.first_index)):
             raise CorruptRecord(self.path, reader.offset, reason)
         self.torn = True
         return False

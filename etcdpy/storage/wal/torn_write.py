@@ -10,36 +10,32 @@ A corrupt record whose value has many zeros could pass that test, so two more co
 
 - The length field must agree with the record's header. Otherwise a corrupt length field that points past the
   end of the file would discard everything after it.
-- No later append may follow. Entries are fsynced before the next append, so a complete later append proves
-  that the record was fsynced.
+- No later append may follow, because that proves that the record was fsynced (see `later_append`).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from etcdpy.storage.wal.record import (
-    FIELD_BYTES,
-    BadRecord,
-    RecordKind,
-    RecordReader,
-    read_head,
-    read_length,
-    read_sizes,
-)
+from etcdpy.storage.wal.files import SECTOR_BYTES
+from etcdpy.storage.wal.later_append import has_later_append
+from etcdpy.storage.wal.record import FIELD_BYTES, BadRecord, read_head, read_length, read_sizes
 
-SECTOR_BYTES: Final = 512
 _BLOCK: Final = bytes(1 << 16)
 # Maximum size of a record header: three tags, the kind, and a CRC and a length of up to ten bytes each.
 _HEAD_BYTES_MAX: Final = 24
 
 
-def is_torn(data: bytes, offset: int) -> bool:
-    """Whether the bytes at `offset`, which are not a valid record, may be a torn last write."""
+def is_torn(data: bytes, offset: int, first_index: int = 0) -> bool:
+    """Whether the bytes at `offset`, which are not a valid record, may be a torn last write.
+
+    `first_index` is the index in the name of the segment.
+    """
     try:
         field = read_length(data, offset)
         if field == 0:
-            return _is_start_missing(data, offset)
+            sector_end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
+            return not any(data[offset:sector_end]) and not has_later_append(data, offset, 0, first_index)
         size, end = read_sizes(offset, field)
     except BadRecord:
         # A length field never spans two sectors, so it can be torn only if the file ends inside it.
@@ -52,49 +48,7 @@ def is_torn(data: bytes, offset: int) -> bool:
             read_head(data, offset + FIELD_BYTES, size)
         except BadRecord:
             return False
-    return not _has_later_write(data, end)
-
-
-def _has_later_write(data: bytes, offset: int) -> bool:
-    """Whether valid records of a later append follow an invalid record that ends at `offset`.
-
-    An append consists of entries followed by one hard state. Opening a log appends the hard state again, so
-    that everything before it counts as fsynced.
-
-    The invalid record's CRC may itself be corrupt, so the CRC chain restarts from the next record.
-    """
-    try:
-        size, end = read_sizes(offset, read_length(data, offset))
-        kind, crc, _ = read_head(data, offset + FIELD_BYTES, size)
-        state_seen = kind is RecordKind.STATE
-        for _, kind, _ in RecordReader(data, crc, end):
-            if state_seen and kind in (RecordKind.ENTRY, RecordKind.STATE):
-                return True
-            state_seen = state_seen or kind is RecordKind.STATE
-    except BadRecord:
-        pass
-    return False
-
-
-def _is_start_missing(data: bytes, offset: int) -> bool:
-    """Whether a zero length field followed by data means that the first sector of a write is missing."""
-    sector_end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
-    if any(data[offset:sector_end]):
-        return False
-    if sector_end - offset > FIELD_BYTES:
-        return True
-    # The length field is the last thing in its sector, so all other sectors of the write may be on disk. But
-    # if the record size is a power of two, a single flipped bit also zeroes the field. A later append proves
-    # that this is such corruption and not a torn write.
-    start, size = offset + FIELD_BYTES, 2 * FIELD_BYTES
-    while start + size <= len(data):
-        try:
-            read_head(data, start, size)
-        except BadRecord:
-            size *= 2
-        else:
-            return not _has_later_write(data, start + size)
-    return True
+    return not has_later_append(data, offset, size, first_index)
 
 
 def _first_missing(data: bytes, offset: int, end: int) -> int:

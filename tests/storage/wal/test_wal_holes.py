@@ -1,0 +1,261 @@
+"""A hole before a later append is refused, and whatever a power cut leaves is accepted."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import pytest
+
+from etcdpy.proto import raft_pb2
+from etcdpy.server.disk.log_writer import LogWrite
+from etcdpy.storage.wal import CorruptRecord, DiscardedTail, Log, Recovered, SnapshotRecord
+from etcdpy.storage.wal.record import RecordKind, RecordReader, encode_record
+from etcdpy.testing.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
+from tests.storage.wal.conftest import Writer
+from tests.support.groups import sized
+
+DIRECTORY = Path("/wal")
+PATH = DIRECTORY / "0000000000000000-0000000000000000.wal"
+CONF_STATE = raft_pb2.ConfState(voters=[1, 2, 3]).SerializeToString()
+SEGMENT_BYTES = 1 << 15
+
+
+class Segment:
+    """The bytes that a member writes. Like etcd, it can leave commit indexes unsynced.
+
+    Attributes:
+        synced_bytes, synced_entries: how much of `data` and `entries` was fsynced.
+    """
+
+    def __init__(self, *, term: int = 2, vote: int = 7, first_index: int = 1) -> None:
+        self.data, self.crc = b"", 0
+        self.term, self.vote = term, vote
+        self.commit = self.last_index = first_index - 1
+        self.entries: list[bytes] = []
+        self.add(RecordKind.CRC, b"")
+        self.add(RecordKind.METADATA, b"who")
+        self.add(RecordKind.SNAPSHOT, SnapshotRecord().encode())
+        self.add_state()
+        self.sync()
+
+    def add(self, kind: RecordKind, body: bytes) -> None:
+        frame, self.crc = encode_record(kind, body, self.crc)
+        self.data += frame
+
+    def add_entry(self, value: bytes) -> None:
+        self.last_index += 1
+        entry = raft_pb2.Entry(Type=raft_pb2.EntryNormal, Term=self.term, Index=self.last_index, Data=value)
+        self.entries.append(entry.SerializeToString())
+        self.add(RecordKind.ENTRY, self.entries[-1])
+
+    def add_state(self) -> None:
+        self.add(RecordKind.STATE, Writer.state(self.term, self.commit, self.vote))
+
+    def sync(self) -> None:
+        self.synced_bytes, self.synced_entries = len(self.data), len(self.entries)
+
+    def put(self, count: int, size: int = 60) -> Segment:
+        """Add `count` synced appends of one entry each."""
+        for _ in range(count):
+            self.commit = self.last_index
+            self.add_entry(b"v" * size)
+            self.add_state()
+            self.sync()
+        return self
+
+
+def recover(data: bytes) -> Recovered:
+    disk = SimDisk()
+    disk.make_directory(DIRECTORY)
+    disk.write(PATH, data)
+    try:
+        log, recovered = Log.open(DIRECTORY, SnapshotRecord(), segment_bytes=SEGMENT_BYTES, files=disk)
+    except CorruptRecord:
+        assert (disk.list_directory(DIRECTORY), disk.read(PATH)) == ([PATH.name], data)
+        raise
+    log.close()
+    return recovered
+
+
+def zeroed(data: bytes, start: int, size: int = SECTOR_BYTES) -> bytes:
+    return data[:start] + bytes(size) + data[start + size :]
+
+
+@pytest.mark.parametrize("value_bytes", [10, 700])
+@pytest.mark.parametrize("hole_bytes", [8, 512, 4096])
+@pytest.mark.parametrize("is_garbage", [False, True])
+def test_a_hole_before_later_appends_is_refused(value_bytes: int, hole_bytes: int, is_garbage: bool) -> None:
+    segment = Segment().put(6000 // (value_bytes + 60), value_bytes)
+    starts = [*range(0, len(segment.data) - hole_bytes, SECTOR_BYTES)]
+    starts += [start for start, _, _ in RecordReader(segment.data, None)][:20]
+    data = segment.put(9 + 1000 // value_bytes, value_bytes).data
+    for start in starts:
+        filling = random.Random(start).randbytes(hole_bytes) if is_garbage else bytes(hole_bytes)
+        with pytest.raises(CorruptRecord):
+            recover(data[:start] + filling + data[start + hole_bytes :] + bytes(1000))
+
+
+@pytest.mark.parametrize("second", ["zeros", "garbage", "end of file"])
+def test_a_second_fault_does_not_hide_a_hole(second: str) -> None:
+    data = zeroed(Segment().put(40).data, 1024)
+    for start in range(2048, len(data), SECTOR_BYTES):
+        rest = data[start + SECTOR_BYTES :]
+        ends = {"zeros": bytes(SECTOR_BYTES) + rest, "garbage": b"?" * SECTOR_BYTES + rest}
+        with pytest.raises(CorruptRecord):
+            recover(data[:start] + ends.get(second, b""))
+
+
+@pytest.mark.parametrize("later", ["entry", "commit", "start", "snapshot"])
+def test_one_later_record_is_enough(later: str) -> None:
+    segment = Segment().put(1, 300)
+    start = len(segment.data)
+    segment.put(1, 1500)
+    assert recover(zeroed(segment.data, start, 1024 - start)).encoded == segment.entries[:1]
+    if later == "entry":
+        segment.add_entry(b"")
+    elif later == "snapshot":
+        segment.add_entry(b"")
+        segment.add(RecordKind.SNAPSHOT, SnapshotRecord(1, 2, CONF_STATE).encode())
+    else:
+        segment.commit += later == "commit"
+        segment.add_state()
+    with pytest.raises(CorruptRecord, match="hole"):
+        recover(zeroed(segment.data, start, 1024 - start))
+
+
+def test_a_hole_among_votes_is_refused() -> None:
+    segment = Segment()
+    for _ in range(60):
+        segment.term += 1
+        segment.add_state()
+    with pytest.raises(CorruptRecord):
+        recover(zeroed(segment.data, 512))
+
+
+def test_a_hole_that_hides_a_snapshot_of_the_leader_is_refused() -> None:
+    segment = Segment().put(4)
+    assert 512 < len(segment.data) < 900
+    segment.add(RecordKind.SNAPSHOT, SnapshotRecord(1_000_000, 2, CONF_STATE).encode())
+    segment.last_index = 1_000_000
+    with pytest.raises(CorruptRecord):
+        recover(zeroed(segment.put(10).data, 512))
+
+
+def test_a_member_ends_each_append_with_a_hard_state(disk: SimDisk) -> None:
+    log = Log.create(DIRECTORY, b"who", [], Writer.state(1, 0), segment_bytes=SEGMENT_BYTES, files=disk)
+    for index in range(1, 20):
+        LogWrite(log, [Writer.entry(index, size=100)], None, sync=True)()
+    with pytest.raises(CorruptRecord):
+        recover(zeroed(disk.read(PATH), 512))
+
+
+def test_the_discarded_tail_is_described() -> None:
+    segment = Segment().put(1)
+    start = len(segment.data)
+    data = zeroed(segment.put(1, 2000).data, 512)
+    copy = PATH.with_name(PATH.name + ".broken")
+    assert recover(data + bytes(99)).discarded == DiscardedTail(
+        PATH, start, len(data.rstrip(b"\0")) - start, copy
+    )
+    assert recover(segment.data).discarded is None
+
+
+@pytest.mark.parametrize("shift", range(8))
+@pytest.mark.parametrize("lost", [0, 1])
+def test_a_value_that_continues_the_log_is_no_later_append(shift: int, lost: int) -> None:
+    """Either the entry's header gives the value's length, or the real hard state contradicts the value."""
+    segment = Segment().put(3)
+    future = Segment().put(30).data[segment.synced_bytes :]
+    segment.commit = segment.last_index
+    segment.add_entry(b"x" * shift + future)
+    segment.add_state()
+    start = max(lost * SECTOR_BYTES, segment.synced_bytes)
+    torn = zeroed(segment.data, start, SECTOR_BYTES - start % SECTOR_BYTES)
+    assert recover(torn).encoded == segment.entries[:3]
+
+
+def some_value(rng: random.Random, segment: Segment) -> bytes:
+    """Return zeros, noise, or a part of a log, at any alignment."""
+    size = rng.choice((0, 30, 400, 2500))
+    source = rng.choice(("zeros", "noise", "own log", "other log"))
+    if source in ("zeros", "noise"):
+        return bytes(size) if source == "zeros" else rng.randbytes(size)
+    if source == "own log":
+        data = segment.data[: segment.synced_bytes]
+    else:
+        data = (
+            Segment(term=rng.randint(1, segment.term), vote=8, first_index=rng.choice((1, 9000))).put(20).data
+        )
+    start = rng.choice((0, rng.randrange(len(data)), max(len(data) - size, 0)))
+    return b"x" * rng.randrange(8) + data[start : start + size]
+
+
+def write_until_fsync(rng: random.Random, segment: Segment) -> list[int]:
+    """Write what etcd may write between two fsyncs. Return the length of the file after each write."""
+    lengths = [len(segment.data)]
+    for _ in range(min(rng.choice((0, 1, 50)), segment.last_index - segment.commit)):
+        segment.commit += 1
+        segment.add_state()
+        lengths.append(len(segment.data))
+    if rng.random() < 0.1 and segment.commit:
+        segment.add(RecordKind.SNAPSHOT, SnapshotRecord(segment.commit, 2, CONF_STATE).encode())
+        return [*lengths, len(segment.data)]
+    old = (segment.term, segment.commit)
+    segment.term += rng.random() < 0.2
+    count = rng.choice((0, 1, 3, 40))
+    for _ in range(count):
+        segment.add_entry(some_value(rng, segment) if count < 40 else b"v")
+    if count and rng.random() < 0.3:
+        segment.commit = rng.randint(segment.commit, segment.last_index)
+    if old != (segment.term, segment.commit):
+        segment.add_state()
+    return [*lengths, len(segment.data)]
+
+
+@pytest.mark.sized
+def test_no_power_cut_makes_a_start_fail() -> None:
+    """Each sector has the content that it had after any one of the unsynced writes."""
+    discarded = 0
+    for seed in range(sized(300, 30_000)):
+        rng, segment = random.Random(seed), Segment()
+        for _ in range(rng.randint(1, 5)):
+            segment.sync()
+            lengths = write_until_fsync(rng, segment)
+        for _ in range(4):
+            data, share = b"", rng.choice((0.1, 0.5))
+            for start in range(0, lengths[-1], SECTOR_BYTES):
+                length = rng.choice(lengths[:-1]) if rng.random() < share else lengths[-1]
+                data += segment.data[start : min(start + SECTOR_BYTES, length)].ljust(SECTOR_BYTES, b"\0")
+            try:
+                recovered = recover(data[: rng.choice((len(data), rng.randint(lengths[0], len(data))))])
+            except CorruptRecord as error:
+                pytest.fail(f"seed {seed}: {error}")
+            kept = max(len(recovered.encoded), segment.synced_entries)
+            assert recovered.encoded == segment.entries[:kept], seed
+            discarded += recovered.discarded is not None
+    assert discarded > 300
+
+
+@pytest.mark.sized
+def test_no_series_of_power_cuts_makes_a_start_fail() -> None:
+    """The power also fails during starts and new segments, and after appends that asked for no fsync."""
+    for seed in range(sized(40, 3000)):
+        rng, disk = random.Random(seed), SimDisk()
+        Log.create(DIRECTORY, b"who", segment_bytes=8192, files=disk).close()
+        promised: list[bytes] = []
+        for _ in range(8):
+            disk.syncs_left = rng.randrange(12)
+            try:
+                log, recovered = Log.open(DIRECTORY, SnapshotRecord(), segment_bytes=8192, files=disk)
+                written = recovered.encoded
+                assert written[: len(promised)] == promised, seed
+                while True:
+                    last, sync = log.last_index, rng.random() < 0.5
+                    sizes = rng.choices((10, 900), k=rng.randrange(4))
+                    entries = [Writer.entry(last + step, 1, size) for step, size in enumerate(sizes, 1)]
+                    log.append(entries, rng.choice((None, Writer.state(1, last))), sync=sync)
+                    written += [entry for _, entry in entries]
+                    promised = list(written) if sync else promised
+            except PowerLost:
+                disk = disk.after_crash(rng)
