@@ -328,7 +328,9 @@ class Log:
             if scan.torn:
                 recovered.discarded = tail = self._keep_torn_write(scan)
                 recovered.repaired = tail.copy
+            self._rewrite(scan.record.data, recovery.synced_offset)
             self._clear_tail()
+            files.sync_directory(directory)  # the last run may have failed to sync the newest segment's name
         if self._hard_state:
             # Append the hard state to mark all earlier records as fsynced. If they are damaged later,
             # recovery will not mistake that for a torn write.
@@ -340,6 +342,14 @@ class Log:
         data, copy = scan.record.data, scan.path.with_name(scan.path.name + ".broken")
         write_file(self._files, copy, data)
         return DiscardedTail(scan.path, self._offset, content_end(data) - self._offset, copy)
+
+    def _rewrite(self, data: bytes, start: int) -> None:
+        """Write the records from `start` on again, so that the next fsync covers them.
+
+        After a failed fsync, Linux keeps the pages in its cache but marks them as clean. They can then be
+        read, although they are not on the disk, and no later fsync writes them.
+        """
+        write_all(self._files, self._segments[-1][1], data[start : self._offset], start)
 
     def _clear_tail(self) -> None:
         """Overwrite the rest of the segment with zeros, and remove temporary files.

@@ -142,6 +142,7 @@ class Recovery:
 
     Attributes:
         runs: where the entries of `encoded` are in the files.
+        synced_offset: an offset in the last segment that was read, up to which an fsync has succeeded.
     """
 
     def __init__(self, snapshot: SnapshotRecord) -> None:
@@ -150,6 +151,7 @@ class Recovery:
         self.hard_state_bytes = b""
         self.encoded: list[bytes] = []
         self.runs = Runs()
+        self.synced_offset = 0
         self._terms: list[int] = []
         self._snapshot = snapshot
         self._snapshot_found = False
@@ -166,12 +168,16 @@ class Recovery:
         self._path = scan.path
         head = [_METADATA, RecordKind.CRC]
         record, crc_before = scan.record, 0
+        self.synced_offset = entries_end = 0
         while scan.advance():
             self._offset = record.start
             kind = record.kind
             if head and (expected := head.pop()) is not kind:
                 raise self._corrupt(f"a {kind.name} record where the segment must have {expected.name}")
             if kind is _ENTRY:
+                if record.start != entries_end:  # a new append, so the entries before it were fsynced
+                    self.synced_offset = entries_end
+                entries_end = record.offset
                 self._read_entry(record.body)
                 if self.encoded:
                     self.runs.add(self.last_index, self.last_index, scan.name, record.start, crc_before)

@@ -2,7 +2,8 @@
 
 It implements `etcdpy.storage.wal.Files`. After a crash, each unsynced 512-byte sector has either its old or
 its new content, and each file has either its old or its new length. An unsynced directory has either its old
-or its new entries.
+or its new entries. As on Linux, the changes that a failed sync has left out stay readable, but no later sync
+writes them.
 """
 
 from __future__ import annotations
@@ -18,13 +19,19 @@ SECTOR_BYTES = 512
 
 
 class SimFile:
-    """A simulated file. `durable` is the synced content, or None if there are no unsynced changes."""
+    """A simulated file.
 
-    __slots__ = ("content", "durable", "locked_by")
+    Attributes:
+        durable: the synced content, or None if there are no unsynced changes.
+        dropped: what the disk holds in each sector that a sync has failed to write, by offset.
+    """
+
+    __slots__ = ("content", "dropped", "durable", "locked_by")
 
     def __init__(self, content: bytearray | None = None) -> None:
         self.content = bytearray() if content is None else content
         self.durable: bytes | None = None if content is not None else b""
+        self.dropped: dict[int, bytes] = {}
         self.locked_by: int | None = None
 
     def change(self) -> bytearray:
@@ -32,6 +39,28 @@ class SimFile:
         if self.durable is None:
             self.durable = bytes(self.content)
         return self.content
+
+    def drop_changes(self) -> None:
+        """Mark the changed sectors as clean without writing them."""
+        if self.durable is not None:
+            for start in range(0, len(self.content), SECTOR_BYTES):
+                old = self.durable[start : start + SECTOR_BYTES]
+                if old != self.content[start : start + SECTOR_BYTES]:
+                    self.dropped[start] = old
+
+    def mark_changed(self, start: int, end: int) -> None:
+        """Let the next sync write the sectors from `start` to `end`, even if an earlier one dropped them."""
+        for sector in [sector for sector in self.dropped if start - SECTOR_BYTES < sector < end]:
+            del self.dropped[sector]
+
+    def sync(self) -> None:
+        self.durable = bytes(self._without_dropped(bytearray(self.content))) if self.dropped else None
+
+    def _without_dropped(self, content: bytearray) -> bytearray:
+        for start, old in self.dropped.items():
+            size = len(content[start : start + SECTOR_BYTES])
+            content[start : start + size] = old.ljust(size, b"\0")[:size]
+        return content
 
     def after_crash(self, rng: random.Random) -> SimFile:
         """Return the file after a power failure. Its length and each sector are randomly old or new."""
@@ -44,7 +73,7 @@ class SimFile:
             old, new = durable[start : start + SECTOR_BYTES], self.content[start : start + SECTOR_BYTES]
             source = new if old == new or rng.getrandbits(1) else old
             merged[start : start + len(source)] = source
-        return SimFile(merged[:length])
+        return SimFile(self._without_dropped(merged[:length]))
 
 
 class SimDirectory:
@@ -69,12 +98,14 @@ class PowerLost(Exception):
 class SimDisk:
     """Implements `wal.Files`. Once the operation limit set by `allow` is reached, writes fail with ENOSPC.
 
-    If `syncs_left` is set, that many syncs succeed, and the power fails during the next one.
+    If `syncs_left` is set, that many syncs succeed, and the power fails during the next one. With
+    `fails_syncs`, that sync and all later ones return EIO instead.
     """
 
     def __init__(self, root: SimDirectory | None = None) -> None:
         self.root = root or SimDirectory()
         self.syncs_left: int | None = None
+        self.fails_syncs = False
         self.operations = 0
         self.allowed: int | None = None
         self.short_write_bytes = 0
@@ -116,7 +147,7 @@ class SimDisk:
     def _sync(self) -> None:
         if self.syncs_left is not None:
             if self.syncs_left == 0:
-                raise PowerLost
+                raise OSError(errno.EIO, "Input/output error") if self.fails_syncs else PowerLost
             self.syncs_left -= 1
 
     def open(self, path: Path, *, create: bool = False) -> int:
@@ -150,10 +181,12 @@ class SimDisk:
         if offset > len(content):
             content.extend(bytes(offset - len(content)))
         content[offset : offset + len(data)] = data
+        self._open[descriptor].mark_changed(offset, offset + len(data))
         return len(data)
 
     def truncate(self, descriptor: int, length: int) -> None:
         content = self._open[descriptor].change()
+        self._open[descriptor].mark_changed(length, len(content))
         del content[length:]
         content.extend(bytes(length - len(content)))
 
@@ -164,8 +197,13 @@ class SimDisk:
 
     def fdatasync(self, descriptor: int) -> None:
         self._spend()
-        self._sync()
-        self._open[descriptor].durable = None
+        file = self._open[descriptor]
+        try:
+            self._sync()
+        except OSError:
+            file.drop_changes()
+            raise
+        file.sync()
 
     def read(self, path: Path) -> bytes:
         return bytes(self._file(path).content)

@@ -1,0 +1,59 @@
+"""The log after an fsync or a read has failed with EIO."""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING
+from unittest.mock import Mock
+
+import pytest
+
+from etcdpy.storage.wal import Log, LogFailed, SnapshotRecord
+from etcdpy.testing.simulation.disk import SimDisk
+from tests.storage.wal.conftest import Writer
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+SEGMENT_BYTES = 8192
+
+
+@pytest.mark.parametrize("syncs", range(14))
+@pytest.mark.parametrize("failed_starts", [0, 1])
+def test_what_a_start_reads_after_a_failed_fsync_survives_a_power_cut(
+    directory: Path, syncs: int, failed_starts: int
+) -> None:
+    disk = SimDisk()
+    log = Log.create(directory, b"who", segment_bytes=SEGMENT_BYTES, files=disk)
+    disk.syncs_left, disk.fails_syncs = syncs, True
+
+    def write_until_failure() -> None:
+        while True:
+            Writer(log).batch(2, size=700)
+
+    with pytest.raises(LogFailed):
+        write_until_failure()
+    log.close()
+    for _ in range(failed_starts):
+        with pytest.raises(LogFailed):
+            Log.open(directory, SnapshotRecord(), segment_bytes=SEGMENT_BYTES, files=disk)
+    disk.syncs_left = None
+    log, recovered = Log.open(directory, SnapshotRecord(), segment_bytes=SEGMENT_BYTES, files=disk)
+    writer = Writer(log)
+    writer.batch(1)
+    for seed in range(4):
+        after = disk.after_crash(random.Random(seed))
+        _, found = Log.open(directory, SnapshotRecord(), segment_bytes=SEGMENT_BYTES, files=after)
+        assert found.encoded == recovered.encoded + writer.promised
+
+
+def test_a_start_rewrites_only_the_end_of_the_log(
+    disk: SimDisk, directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log = Log.create(directory, b"who", segment_bytes=1 << 17, files=disk)
+    for _ in range(50):
+        Writer(log).batch(1, size=1000)
+    log.close()
+    monkeypatch.setattr(disk, "pwrite", pwrite := Mock(wraps=disk.pwrite))
+    Log.open(directory, SnapshotRecord(), segment_bytes=1 << 17, files=disk)
+    assert min(call.args[2] for call in pwrite.call_args_list) > 49_000
