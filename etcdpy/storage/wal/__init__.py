@@ -42,6 +42,7 @@ from etcdpy.storage.wal.errors import (
     MissingSegment,
     MissingSnapshotRecord,
     SnapshotFailed,
+    UnreadableSegment,
     WalError,
 )
 from etcdpy.storage.wal.files import Files, RealFiles, remove_file, replace_file
@@ -70,6 +71,7 @@ __all__ = [
     "WalError",
     "CorruptRecord",
     "CorruptSnapshot",
+    "UnreadableSegment",
     "MissingSegment",
     "MissingEntries",
     "MissingSnapshotRecord",

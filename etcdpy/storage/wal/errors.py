@@ -9,10 +9,12 @@ from etcdpy.foundation.fsync import NO_ROOM
 if TYPE_CHECKING:
     from pathlib import Path
 
-_START_OVER = (
-    "Nothing was changed. Restore this member from a snapshot, or remove it from the cluster and add it "
-    "again with an empty data directory."
+# The log does not know the size of the cluster. A restored member would not fit the others' history.
+WAY_OUT = (
+    "If the cluster has other members, remove this one and add it again with an empty data directory. "
+    "If it is the only member, run `etcdpyutl salvage DATA-DIR --data-dir=NEW` or restore a snapshot."
 )
+_START_OVER = f"Nothing was changed. {WAY_OUT}"
 
 
 class WalError(Exception):
@@ -27,6 +29,15 @@ class CorruptRecord(WalError):
         self.path = path
         self.offset = offset
         self.reason = reason
+
+
+class UnreadableSegment(WalError):
+    """The disk cannot read a block of a segment."""
+
+    def __init__(self, path: Path, error: OSError) -> None:
+        super().__init__(
+            f"{path}: the disk cannot read this part of the log ({error.strerror}). {_START_OVER}"
+        )
 
 
 class MissingSegment(WalError):
@@ -47,7 +58,7 @@ class MissingSnapshotRecord(WalError):
     """The log has no record of the requested snapshot, or the record has a different term."""
 
     def __init__(self, directory: Path, reason: str) -> None:
-        super().__init__(f"{directory}: {reason}. Open it at one of the snapshots recorded in the log.")
+        super().__init__(f"{directory}: {reason}. {_START_OVER}")
 
 
 class LockedDirectory(WalError):

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.wire.entry_head import TAG_TYPE, read_entry_head
 from etcdpy.storage.wal.entry_reader import Runs
-from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord
+from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord, UnreadableSegment
 from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
 from etcdpy.storage.wal.segment import contiguous_end, list_segments
 from etcdpy.storage.wal.torn_write import content_end, is_torn
@@ -132,9 +133,18 @@ def scan_segments(files: Files, directory: Path, names: Sequence[SegmentName]) -
     crc: int | None = None
     for name in names:
         path = directory / str(name)
-        scan = SegmentScan(name, path, files.read(path), crc, newest=name == names[-1])
+        scan = SegmentScan(name, path, _read_segment(files, path), crc, newest=name == names[-1])
         yield scan
         crc = scan.record.crc
+
+
+def _read_segment(files: Files, path: Path) -> bytes:
+    try:
+        return files.read(path)
+    except OSError as error:
+        if is_unreadable(error):
+            raise UnreadableSegment(path, error) from error
+        raise
 
 
 class Recovery:

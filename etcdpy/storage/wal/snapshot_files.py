@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
 
+from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.proto import raft_pb2, snap_pb2
 from etcdpy.storage.wal.errors import CorruptSnapshot, SnapshotFailed
 from etcdpy.storage.wal.files import Files, RealFiles, write_all
@@ -87,7 +88,7 @@ class SnapshotFiles:
         for name, term, index in reversed(self._list()):
             path = self.directory / name
             try:
-                snapshot = decode_snapshot(path, self._files.read(path))
+                snapshot = read_snapshot(self._files, path)
                 if (snapshot.metadata.term, snapshot.metadata.index) != (term, index):
                     raise CorruptSnapshot(path, "the term or index does not match the file name")
             except CorruptSnapshot:
@@ -111,6 +112,16 @@ class SnapshotFiles:
         """Return (name, term, index) for each snapshot file, oldest first."""
         matches = (_NAME.fullmatch(name) for name in self._files.list_directory(self.directory))
         return sorted((match[0], int(match[1], 16), int(match[2], 16)) for match in matches if match)
+
+
+def read_snapshot(files: Files, path: Path) -> raft_pb2.Snapshot:
+    """Read a snapshot file. Raises CorruptSnapshot, also if the disk cannot read it."""
+    try:
+        return decode_snapshot(path, files.read(path))
+    except OSError as error:
+        if is_unreadable(error):
+            raise CorruptSnapshot(path, f"the disk cannot read the file ({error.strerror})") from error
+        raise
 
 
 def encode_snapshot(snapshot: raft_pb2.Snapshot) -> bytes:

@@ -8,9 +8,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.storage.wal import Log, LogFailed, SnapshotRecord
+from etcdpy.proto import raft_pb2
+from etcdpy.storage.wal import Log, LogFailed, SnapshotFiles, SnapshotRecord, UnreadableSegment
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
+from tests.support.bad_sector import fail_with_eio
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -57,3 +59,27 @@ def test_a_start_rewrites_only_the_end_of_the_log(
     monkeypatch.setattr(disk, "pwrite", pwrite := Mock(wraps=disk.pwrite))
     Log.open(directory, SnapshotRecord(), segment_bytes=1 << 17, files=disk)
     assert min(call.args[2] for call in pwrite.call_args_list) > 49_000
+
+
+def test_an_unreadable_segment_is_named(
+    disk: SimDisk, directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Log.create(directory, b"who", segment_bytes=SEGMENT_BYTES, files=disk).close()
+    monkeypatch.setattr(disk, "read", fail_with_eio)
+    with pytest.raises(UnreadableSegment, match=r"0\.wal: the disk cannot read .* `etcdpyutl salvage"):
+        Log.open(directory, SnapshotRecord(), files=disk)
+    monkeypatch.setattr(disk, "read", Mock(side_effect=PermissionError(13, "Permission denied")))
+    with pytest.raises(PermissionError):
+        Log.open(directory, SnapshotRecord(), files=disk)
+
+
+def test_an_unreadable_snapshot_file_gives_way_to_an_older_one(
+    disk: SimDisk, directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files, read = SnapshotFiles(directory, files=disk), disk.read
+    _, newer = (
+        files.save(raft_pb2.Snapshot(metadata=raft_pb2.SnapshotMetadata(index=index, term=1)))
+        for index in (1, 2)
+    )
+    monkeypatch.setattr(disk, "read", lambda path: fail_with_eio() if path == newer else read(path))
+    assert [snapshot.metadata.index for snapshot in files.valid_snapshots()] == [1]
