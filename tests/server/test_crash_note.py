@@ -1,5 +1,7 @@
 """After a crash or a halt, a start checks the whole database."""
 
+from pathlib import Path
+
 import pytest
 
 from etcdpy.config.logs.logger import Logger
@@ -8,6 +10,7 @@ from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from tests.support.bad_sector import fail_with_eio
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])
@@ -31,3 +34,18 @@ def test_the_note_stays_until_a_check_passes(tmp_path, is_damaged):
     else:
         start().open().abandon()
     assert ("a reason" in CrashNote(tmp_path).read()) == is_damaged
+
+
+def test_an_unreadable_note_counts_as_a_crash(tmp_path, monkeypatch):
+    assert CrashNote(tmp_path).read() == ""
+    monkeypatch.setattr(Path, "open", fail_with_eio)
+    assert "the disk cannot read" in CrashNote(tmp_path).read()
+
+
+def test_a_start_after_a_crash_does_not_map_the_old_reader_table(tmp_path):
+    Backend.open(tmp_path / "db", sync=False).close()
+    (tmp_path / "old").hardlink_to(tmp_path / "db-lock")
+    databases = DatabaseFiles(Config.for_test(tmp_path), tmp_path / "db", lambda _: None, Logger.silent())
+    databases.check_at_next_start("Bus error")
+    databases.open().abandon()
+    assert not (tmp_path / "old").samefile(tmp_path / "db-lock")

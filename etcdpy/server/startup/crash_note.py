@@ -12,6 +12,8 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.foundation.read_errors import is_unreadable
+
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -20,7 +22,7 @@ NOTE_BYTES: Final = 4096
 
 
 class CrashNote:
-    """The note in one directory. All methods ignore I/O errors, because a member can run without it."""
+    """The note in one directory. No method raises an I/O error, because a member can run without it."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / NAME
@@ -36,10 +38,12 @@ class CrashNote:
                     self._overwrite("")
 
     def read(self) -> str:
-        """Return the text of the note, or "" if it is blank."""
-        with suppress(OSError), self._path.open("rb") as file:
-            return file.read(NOTE_BYTES).partition(b"\x00")[0].decode(errors="replace").strip()
-        return ""
+        """Return the text of the note, or "" if it is blank. An unreadable note may hide a crash."""
+        try:
+            with self._path.open("rb") as file:
+                return file.read(NOTE_BYTES).partition(b"\x00")[0].decode(errors="replace").strip()
+        except OSError as error:
+            return f"the disk cannot read {self._path}" if is_unreadable(error) else ""
 
     def write(self, error: BaseException) -> None:
         """Record the error that is stopping the member."""

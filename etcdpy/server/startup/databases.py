@@ -12,7 +12,7 @@ from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError
 from etcdpy.storage.backend.deletion import freed_in_background
-from etcdpy.storage.backend.environment import remove_file
+from etcdpy.storage.backend.environment import readers_of, remove_file
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.residency import Residency
 from etcdpy.storage.backend.structure import check_structure
@@ -62,6 +62,9 @@ class DatabaseFiles:
                 "checking the whole database, because the last run has crashed or halted", crash=crash
             )
             check_structure(self.path)
+            # LMDB also maps its reader table, so an unreadable block there would end each start.
+            with suppress(OSError):
+                readers_of(self.path).unlink()
         backend = Backend.open(
             self.path,
             call_soon=self._call_soon,

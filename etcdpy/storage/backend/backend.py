@@ -524,7 +524,7 @@ class Backend(Layers):
                         start = check.check_part(name, start, CHECKED_LEAVES)
                 except BadPages as error:
                     raise damaged(self.path, str(error)) from error
-                except OSError:  # no address space or descriptor is left for a second map of the file
+                except OSError:  # not damage, but a lack of memory, for example
                     return
                 yield None
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
+from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.storage.backend.errors import damaged
 
 # Page header: page number, padding, flags, end of the offset array, start of the nodes. The array of node
@@ -72,7 +73,7 @@ class PageFile:
 
     def __init__(self, descriptor: int, txn_id: int | None = None) -> None:
         self._descriptor = descriptor
-        head = os.pread(descriptor, PAGE.size + _META.size, 0)
+        head = self._read_at(0, PAGE.size + _META.size)
         if head[PAGE.size : PAGE.size + len(_MAGIC)] != _MAGIC:
             raise BadPages("it is not a database of etcdpy")
         if len(head) < PAGE.size + _META.size:
@@ -81,7 +82,7 @@ class PageFile:
         if not _PAGE_BYTES_MIN <= self.page_bytes <= _PAGE_BYTES_MAX:
             raise BadPages(f"a page cannot have {self.page_bytes} bytes")
         self.stored_pages = os.fstat(descriptor).st_size // self.page_bytes
-        self._metas = [self._read(0), self._read(1)]
+        self._metas = [self.read(0), self.read(1)]
         metas = [_META.unpack_from(page, PAGE.size) for page in self._metas]
         self._txn_ids = [int(meta[21]) for meta in metas]
         meta = metas[self._txn_ids.index(max(self._txn_ids)) if txn_id is None else txn_id % 2]
@@ -131,7 +132,7 @@ class PageFile:
             if visits > self.stored_pages:
                 raise BadPages("its own pages form a cycle")
             number = waiting.pop()
-            page = self._read(number)
+            page = self.read(number)
             stored_number, _, flags, lower, _ = PAGE.unpack_from(page)
             if stored_number != number or flags not in (BRANCH, LEAF) or lower > self.page_bytes:
                 raise BadPages(f"page {number} is not a part of a table")
@@ -147,18 +148,28 @@ class PageFile:
                 value = page[start : start + size]
                 if more & IN_OVERFLOW:
                     first = int.from_bytes(page[start : start + _NUMBER.size], "little")
-                    value = self._read(first, PAGE.size + size)[PAGE.size :]
+                    value = self.read(first, PAGE.size + size)[PAGE.size :]
                 yield more, value
 
-    def _read(self, number: int, size: int = 0) -> bytes:
+    def read(self, number: int, size: int = 0) -> bytes:
         """Read a whole page, or `size` bytes starting at that page."""
         size = size or self.page_bytes
         start = number * self.page_bytes
         is_inside = start + size <= self.stored_pages * self.page_bytes
-        data = os.pread(self._descriptor, size, start) if is_inside else b""
+        data = self._read_at(start, size) if is_inside else b""
         if len(data) < size:
             raise self.truncated()
         return data
+
+    def _read_at(self, start: int, size: int) -> bytes:
+        try:
+            return os.pread(self._descriptor, size, start)
+        except OSError as error:
+            if is_unreadable(error):
+                raise BadPages(
+                    f"the disk cannot read {size} bytes at offset {start} ({error.strerror})"
+                ) from error
+            raise
 
     def truncated(self) -> Exception:
         return MissingPages(f"it ends after {os.fstat(self._descriptor).st_size} bytes, before its last page")

@@ -3,9 +3,11 @@
 LMDB trusts its pages, and crashes or returns wrong rows if they are damaged. `check_structure` reads the
 whole file. `check_free_pages` reads only LMDB's own pages, and also works while the file is being written,
 as does `TableCheck.check_part`.
+
+The file is not mapped, because a block that the disk cannot read would then kill the process with a bus
+error. `TableCheck` reads every page of a table, so that it finds such a block before LMDB does.
 """
 
-import mmap
 import os
 import struct
 from collections.abc import Callable, Iterator
@@ -35,6 +37,8 @@ _IS_TABLE: Final = 2  # the flag of a row in the main tree that is a table descr
 _NUMBER: Final = Struct("=Q")
 _OVERFLOW_PAGE: Final = Struct("=QHHI")  # page number, padding, flags, number of pages
 _STEP_PAGES: Final = 8192
+# A limited part of a table ends after this many bytes, and a large value is read in pieces of this size.
+_PART_BYTES: Final = 1 << 20
 
 
 def _ignore(_size_bytes: int) -> None:
@@ -106,28 +110,22 @@ class TableCheck:
         self._file = file = PageFile(descriptor, txn_id)
         if txn_id is None:  # this may read the whole free list, which is too much for a member's step
             file.check_length()
-        self._data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
-        if txn_id is not None:  # a member's step needs a few scattered pages
-            self._data.madvise(mmap.MADV_RANDOM)
         self._wait = DiskWait()
-        self._has_waited = False
+        self._is_part_over = False
+        self._part_bytes = 0
         self._page_bytes = file.page_bytes
         self._on_read = on_read
-        self._pages = min(file.page_count, len(self._data) // file.page_bytes)
+        self._pages = min(file.page_count, file.stored_pages)
         self._is_visited = bytearray(file.page_count)
         self._unreported_pages = 0
         self.tables: dict[bytes, bytes] = {}
 
     def __enter__(self) -> "TableCheck":
-        try:
-            self._check_tree(self._file.main_root, self._file.main_rows, self.tables)
-        except BadPages:
-            self._data.close()
-            raise
+        self._check_tree(self._file.main_root, self._file.main_rows, self.tables)
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        self._data.close()
+        """Do nothing. The caller owns the descriptor."""
 
     def check_table(self, name: bytes) -> None:
         """Check one of `tables`, or FREE_TREE."""
@@ -136,8 +134,10 @@ class TableCheck:
     def check_part(self, name: bytes, start: bytes, leaves_max: int) -> bytes | None:
         """Check up to `leaves_max` leaves (0 for all) from `start`. Return the next start, if any.
 
-        A limited part also ends when it has waited for the disk, even in the middle of a leaf.
+        A limited part also ends when it has waited for the disk or has read `_PART_BYTES`, even in the middle
+        of a leaf.
         """
+        self._part_bytes = 0
         try:
             if name == FREE_TREE:
                 root, rows = self._file.free_root, self._file.free_rows
@@ -181,7 +181,7 @@ class TableCheck:
             number, low, high = pending.pop()
             if high is not None and high <= start:
                 continue
-            if leaves_max and leaves and (leaves >= leaves_max or self._has_waited) and low > start:
+            if leaves_max and leaves and (leaves >= leaves_max or self._is_part_over) and low > start:
                 return low
             page = self._visit(number, 1)
             _, _, flags, lower, _ = PAGE.unpack_from(page)
@@ -191,7 +191,7 @@ class TableCheck:
             try:
                 if flags == LEAF:
                     for key, first_page, size in _check_leaf(page, offsets, low, high, tables, is_numbered):
-                        if leaves_max and self._has_waited and key > start:
+                        if leaves_max and self._is_part_over and key > start:
                             return key
                         if key >= start:
                             self._check_value(first_page, size)
@@ -213,15 +213,22 @@ class TableCheck:
         if kind != OVERFLOW or stored_pages < pages:
             raise BadPages(f"page {number} is not a part of a value")
         self._mark(number + pages, stored_pages - pages)  # a value may shrink within a transaction
+        piece = _PART_BYTES // self._page_bytes
+        for first in range(number + 1, number + pages, piece):
+            self._read(first, min(piece, number + pages - first))
 
     def _visit(self, number: int, count: int) -> bytes:
         """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
         self._mark(number, count)
-        self._has_waited = self._wait.is_long()
-        page = self._data[number * self._page_bytes : (number + 1) * self._page_bytes]
+        page = self._read(number, 1)
         if _NUMBER.unpack_from(page)[0] != number:
             raise BadPages(f"page {number} has the wrong page number")
         return page
+
+    def _read(self, number: int, count: int) -> bytes:
+        self._part_bytes += count * self._page_bytes
+        self._is_part_over = self._wait.is_long() or self._part_bytes >= _PART_BYTES
+        return self._file.read(number, count * self._page_bytes)
 
     def _mark(self, number: int, count: int) -> None:
         if number + count > self._pages:

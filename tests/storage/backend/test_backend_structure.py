@@ -11,6 +11,7 @@ from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import NODE, PAGE, PageFile
 from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.transaction import Transaction
+from tests.support.bad_sector import bad_sector
 
 
 def write_some(path: Path, value: bytes) -> None:
@@ -78,9 +79,10 @@ def test_steps_do_not_read_the_free_list_of_a_file_that_ends_in_unwritten_pages(
             transaction.write(Bucket.INDEX, {b"large": value}, [b"large"])
     assert path.stat().st_size < backend.database.size_bytes
     assert list(backend.check_free_pages())
+    free_root = PageFile(backend.database.descriptor).free_root * backend.database.page_bytes
     monkeypatch.setattr(os, "pread", pread := Mock(wraps=os.pread))
     assert list(backend.check_table_pages())
-    assert {call.args[2] for call in pread.call_args_list} == {0, backend.database.page_bytes}
+    assert [call.args[2] for call in pread.call_args_list].count(free_root) == 1  # in its own step
     backend.abandon()
 
 
@@ -139,3 +141,42 @@ def test_outdated_main_page_is_not_taken_for_the_work_of_an_earlier_release(tmp_
         file.write(struct.pack("=Q", root) + old[8:])
     with pytest.raises(BackendCorrupt, match="is in use"):
         Backend.open(path, map_bytes=1 << 28)
+
+
+def test_each_unreadable_page_that_is_in_use_is_damage(tmp_path: Path) -> None:
+    path = tmp_path / "db"
+    write_some(path, b"a")
+    backend = Backend.open(path, map_bytes=1 << 28, sync=False)
+    for bucket in (Bucket.KEY, Bucket.LEASE, Bucket.LINKS):
+        backend.put(bucket, b"long" * (200 if bucket is Bucket.LEASE else 1), bytes(40_000))
+    backend.flush_sync()
+    pages = PageFile(backend.database.descriptor)
+    free = {number for numbers in pages.free_lists() for number in numbers}
+    assert free
+    for number in range(pages.stored_pages):
+        with bad_sector(path, number * pages.page_bytes + 1000):
+            if number in free:
+                check_structure(path)
+                continue
+            with pytest.raises(BackendCorrupt, match="the disk cannot read"):
+                check_structure(path)
+            with pytest.raises(BackendCorrupt, match="the disk cannot read"):
+                list(backend.check_table_pages())
+    backend.abandon()
+
+
+def test_a_step_reads_a_limited_number_of_large_values(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = Backend.open(tmp_path / "db", map_bytes=1 << 28, sync=False)
+    for number in range(20):
+        backend.put(Bucket.INDEX, b"%d" % number, bytes(400_000))
+    backend.flush_sync()
+    monkeypatch.setattr(os, "pread", pread := Mock(wraps=os.pread))
+    sizes = []
+    for _ in backend.check_table_pages():
+        sizes.append(sum(call.args[1] for call in pread.call_args_list))
+        pread.reset_mock()
+    assert max(sizes) < 1_500_000
+    assert sum(sizes) > 8_000_000
+    backend.abandon()
