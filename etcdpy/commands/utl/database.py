@@ -23,10 +23,11 @@ from etcdpy.foundation.private_files import open_private
 from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.mvcc.compaction import SCHEDULED
+from etcdpy.state.mvcc.errors import CorruptStore
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
-from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendError, Bucket
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendCorrupt, BackendError, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -157,6 +158,7 @@ def write_database(
 
     Raises:
         CommandError: the database cannot be written.
+        CorruptStore: a record of the contents is damaged.
     """
     backend = Backend.open(target, batch_operations_max=BATCH_OPERATIONS_MAX, sync=False)
     try:
@@ -177,6 +179,11 @@ def write_database(
         backend.set_consistent(position.index, position.term)
         backend.flush_sync()
         backend.sync()
+    except BackendCorrupt as error:
+        raise CorruptStore(
+            f"{error}. Use a snapshot or another member's database. If this is the last copy, "
+            "`etcdpyutl salvage DATA-DIR --data-dir=NEW` keeps what is intact"
+        ) from error
     except BackendError as error:
         # LMDB reports a short write on a full disk as a generic I/O error.
         raise CommandError(f"cannot write {target} ({error}): is the disk full?") from error

@@ -18,8 +18,10 @@ from etcdpy.commands.utl.database import require_exists
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.server.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
+from etcdpy.server.startup.bootstrap import HEAD_BYTES, IDENTITY_IDS, IDENTITY_KEY
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage import bolt, wal
@@ -29,11 +31,13 @@ from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
+from etcdpy.storage.wal.errors import WAY_OUT
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.utl.stopped_member import StoppedMember
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.storage.backend import Reader
 
@@ -51,12 +55,16 @@ class Report:
         findings: an ordered set.
         records: the number of records that were checked, or None if the file is too damaged for that.
         applied_index: the last entry that the database includes, if known.
+        identity: the ids of the member and its cluster as the database stores them, if known.
+        is_alone: whether the database lists exactly one member.
     """
 
     findings: dict[Finding, None] = field(default_factory=dict)
     records: int | None = None
     has_all_sums: bool = False
     applied_index: int | None = None
+    identity: bytes | None = None
+    is_alone: bool = False
 
     def add(self, reason: object) -> None:
         self.findings[Finding(str(reason))] = None
@@ -81,15 +89,17 @@ def verify(arguments: Sequence[str], options: Options) -> None:
         _check_log(layout, report)
     sys.stdout.write(_as_json(report) if write_out == "json" else _as_text(report))
     if report.findings:
-        raise CommandError(f"{layout.data_dir} is damaged")
+        raise CommandError(f"{layout.data_dir} is damaged. {WAY_OUT}")
 
 
 def _is_bbolt(path: Path) -> bool:
     try:
-        with path.open("rb") as file, bolt.BoltFile.map(file.fileno(), str(path)):
-            return True
-    except (FileNotFoundError, bolt.BoltError):
-        return False
+        with path.open("rb") as file:  # not mapped, because an unreadable block would cause a bus error
+            return bolt.is_database(file.read(HEAD_BYTES))
+    except OSError as error:
+        if isinstance(error, FileNotFoundError) or is_unreadable(error):
+            return False
+        raise
 
 
 def _check_database(path: Path, report: Report) -> None:
@@ -102,6 +112,9 @@ def _check_database(path: Path, report: Report) -> None:
             if names >= NEEDED_TABLES:
                 with open_tables(path, file.fileno(), names, report.add) as view:
                     _check_keys(view, report)
+                    if NAMES[Bucket.IDENTITY] in names:
+                        report.identity = view.get(Bucket.IDENTITY, IDENTITY_KEY)
+                    report.is_alone = NAMES[Bucket.MEMBERS] in names and view.entries(Bucket.MEMBERS) == 1
         except BadPages as error:
             report.add(f"{path}: {error}")
 
@@ -145,12 +158,29 @@ def _check_log(layout: Layout, report: Report) -> None:
         with Progress("Checking the log", in_bytes=False):
             member = read_member(layout)
     except (CommandError, wal.WalError, DecodeError) as error:
-        report.add(error)
+        report.add(str(error).removesuffix(f" {WAY_OUT}"))  # the command's error gives the advice
         return
     index, snapshot_index = report.applied_index, member.snapshot_index
-    received = ReceivedDatabases(layout.snap_dir).path(snapshot_index)  # a start would install it
-    if index is not None and index < snapshot_index and not received.exists():
+    if index is None:
+        return
+    if index >= snapshot_index:
+        _check_same_member(layout, member, index, report)
+    elif not ReceivedDatabases(layout.snap_dir).path(snapshot_index).exists():  # a start would install it
         report.add(f"the database is at index {index}, before the raft snapshot at {snapshot_index}")
+
+
+def _check_same_member(layout: Layout, member: StoppedMember, applied_index: int, report: Report) -> None:
+    """Check that the database belongs to the log, as a start does."""
+    ids, stored = (member.identity.member_id, member.identity.cluster_id), report.identity
+    last_index = member.snapshot_index + len(member.entries)
+    if stored is not None and stored != IDENTITY_IDS.pack(*ids):
+        other = IDENTITY_IDS.unpack(stored) if len(stored) == IDENTITY_IDS.size else (0, 0)
+        report.add(
+            f"{layout.backend} is the database of member {other[0]:x} of cluster {other[1]:x}, but the log "
+            f"in {layout.wal_dir} is that of member {ids[0]:x} of cluster {ids[1]:x}. Check --wal-dir"
+        )
+    elif report.is_alone and applied_index > last_index:  # other members would send the missing entries
+        report.add(f"the database is at index {applied_index}, but the log ends at {last_index}")
 
 
 def _as_text(report: Report) -> str:

@@ -10,9 +10,13 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.startup.bootstrap import Layout, lock_data_directory
+from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY, Layout, lock_data_directory
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.file_check import PageFile
 from tests.commands.utl.conftest import Utl
+from tests.storage.wal.conftest import Writer
+from tests.support.bad_sector import bad_sector
 
 LEASE = 0x0123_4567_89AB_CDEF
 
@@ -68,7 +72,9 @@ def test_damaged_key_is_named_and_not_restored(utl: Utl, data: Path) -> None:
     }
     result = utl.run("snapshot", "restore", data / "member/snap/db", "--skip-hash-check", "--data-dir=new")
     assert result.code == 1
-    assert reason in result.error_text
+    assert f"db is damaged: {reason}" in result.error_text
+    assert "etcdpyutl salvage" in result.error_text
+    assert "disk full" not in result.error_text
 
 
 def test_damaged_small_bucket_is_only_a_warning_for_a_restore(utl: Utl, data: Path) -> None:
@@ -92,6 +98,47 @@ def test_damaged_page_and_damaged_log_are_both_reported(utl: Utl, data: Path) ->
     assert "has the wrong page number" in page
     assert "holds no log" in log
     assert summary == "The keys were not checked."
+
+
+def test_unreadable_block_is_a_finding(utl: Utl, data: Path) -> None:
+    path = data / "member/snap/db"
+    for offset in (0, path.read_bytes().rindex(b"precious")):
+        with bad_sector(path, offset):
+            result = utl.run("verify", data)
+        assert result.code == 1
+        assert "the disk cannot read" in result.output
+        assert "If it is the only member, run `etcdpyutl salvage" in result.error_text
+
+
+def test_hole_in_the_log_is_a_finding(utl: Utl, data: Path) -> None:
+    log, _ = wal.Log.open(data / "member/wal", wal.SnapshotRecord())
+    for _ in range(50):
+        Writer(log).batch(1, term=9, size=200)
+    log.close()
+    with next(data.glob("member/wal/*.wal")).open("r+b") as file:
+        file.seek(4096)
+        file.write(bytes(4096))
+    result = utl.run("verify", data)
+    assert result.code == 1
+    assert ".wal: corrupt record at offset" in result.output
+
+
+def test_database_of_another_member_is_a_finding(utl: Utl, data: Path) -> None:
+    backend = Backend.open(data / "member/snap/db", sync=False)
+    backend.put(Bucket.IDENTITY, IDENTITY_KEY, IDENTITY_IDS.pack(0xA, 0xB))
+    backend.close()
+    result = utl.run("verify", data)
+    assert result.code == 1
+    assert "is the database of member a of cluster b, but the log" in result.output
+
+
+def test_single_member_whose_log_ends_before_its_database_is_a_finding(utl: Utl, data: Path) -> None:
+    backend = Backend.open(data / "member/snap/db", sync=False)
+    backend.set_consistent(1000, backend.consistent_term)
+    backend.close()
+    result = utl.run("verify", data)
+    assert result.code == 1
+    assert "the database is at index 1000, but the log ends at" in result.output
 
 
 def test_running_member_is_refused(utl: Utl, data: Path) -> None:
