@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+BLOCK_BYTES = 4096
+
 
 def fail_with_eio(*_arguments: object) -> bytes:
     raise OSError(errno.EIO, "Input/output error")
@@ -19,12 +21,13 @@ def fail_with_eio(*_arguments: object) -> bytes:
 
 @contextmanager
 def bad_sector(path: Path, offset: int) -> Iterator[None]:
-    """Fail each read of this file that includes the byte at `offset`. Memory maps are not affected."""
-    pread, file = os.pread, path.stat()
+    """Make the block with `offset` unreadable. A read that begins earlier is short. Maps are not affected."""
+    pread, file, block = os.pread, path.stat(), offset - offset % BLOCK_BYTES
 
     def read(descriptor: int, size: int, start: int) -> bytes:
-        is_bad = start <= offset < start + size and os.path.samestat(os.fstat(descriptor), file)
-        return fail_with_eio() if is_bad else pread(descriptor, size, start)
+        if start >= block + BLOCK_BYTES or not os.path.samestat(os.fstat(descriptor), file):
+            return pread(descriptor, size, start)
+        return fail_with_eio() if start >= block else pread(descriptor, min(size, block - start), start)
 
     with patch.object(os, "pread", read):
         yield

@@ -163,13 +163,19 @@ class PageFile:
 
     def _read_at(self, start: int, size: int) -> bytes:
         try:
-            return os.pread(self._descriptor, size, start)
+            data = os.pread(self._descriptor, size, start)
+            # A read ends before an unreadable block, and only the next one fails.
+            while len(data) < size and (
+                more := os.pread(self._descriptor, size - len(data), start + len(data))
+            ):
+                data += more
         except OSError as error:
             if is_unreadable(error):
                 raise BadPages(
                     f"the disk cannot read {size} bytes at offset {start} ({error.strerror})"
                 ) from error
             raise
+        return data
 
     def truncated(self) -> Exception:
         return MissingPages(f"it ends after {os.fstat(self._descriptor).st_size} bytes, before its last page")
