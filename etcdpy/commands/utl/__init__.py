@@ -4,11 +4,12 @@ main, commands      the entry point; the command tree with all flags, which is t
 snapshot            `snapshot status` and `snapshot restore`; `live_keys` counts keys for the status
 import_export       `import` and `export`, which convert a member from etcd to etcdpy and back
 backup/             `backup list`, `verify`, `restore` and `export`
+salvage/            `salvage`, which builds a new member from a damaged data directory
 defrag, hashkv, migrate, link, verify   the commands of the same names
 backup_file         opens a snapshot or a database copy, with `unpacking` and `file_kind`
 database            reads bbolt files and converts them to LMDB
 stopped_member      reads a member's Raft log and snapshots
-data_directory      creates a data directory atomically; `content_digest` is the origin of a restored one
+data_directory      creates a data directory atomically
 lock                keeps a member from starting while its files are in use
 output              results and log lines
 """

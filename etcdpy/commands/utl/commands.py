@@ -43,6 +43,13 @@ def hashkv_with_usage(arguments: Sequence[str], options: Options) -> None:
     hashkv(arguments, options)
 
 
+def salvage(arguments: Sequence[str], options: Options) -> None:
+    """Run `salvage`. It is imported lazily, because it loads the code that applies log entries."""
+    from etcdpy.commands.utl.salvage import command
+
+    command.salvage(arguments, options)
+
+
 WRITE_OUT = Flag(
     "write-out",
     "simple",
@@ -96,6 +103,15 @@ RESTORE_FLAGS = (
         "Mark the latest revision after restore as the point of scheduled compaction "
         "(required if --bump-revision > 0, disallowed otherwise)",
     ),
+)
+SALVAGE_FLAGS = (
+    DATA_DIR,
+    *(flag for flag in MEMBER_FLAGS if flag.name != DATA_DIR.name),
+    Flag(
+        "from-wal-dir", "", "Path to the WAL directory of the source (use its data directory if none given)"
+    ),
+    Flag("bump-revision", 1_000_000_000, "How much to increase the last known revision", unsigned=True),
+    Flag("root-password-file", "", "File with a new password for the user root, if the old one is lost"),
 )
 
 SNAPSHOT = Command(
@@ -257,6 +273,12 @@ ROOT = Command(
                     "Ignore migration failure and forcefully override storage version. Not recommended.",
                 ),
             ),
+        ),
+        define_command(
+            f"{NAME} salvage <data dir> --data-dir {{output dir}}",
+            "Builds a new single-member cluster from what is intact in a damaged data directory",
+            salvage,
+            SALVAGE_FLAGS,
         ),
         define_command(
             f"{NAME} verify <data dir>",

@@ -30,7 +30,7 @@ from etcdpy.storage.wal.recovery import Recovery, scan_segments
 from etcdpy.storage.wal.segment import list_segments, select_segments
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from etcdpy.proto.raft_pb2 import Entry as WireEntry
     from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
@@ -137,19 +137,25 @@ def replay_membership(
     Like an etcd 3.5 member, start with the raft snapshot and apply the entries after it.
     """
     memory = MemoryBuckets()
+    entries = (entry for entry in member.entries if entry.Index <= index)
+    return replay_into(memory, member.snapshot, entries).state(), memory.items(Bucket.V2)
+
+
+def replay_into(
+    memory: MemoryBuckets, snapshot: WireSnapshot | None, entries: Iterable[WireEntry]
+) -> Membership:
+    """Fill empty buckets with the members and v2 keys of a raft snapshot and the entries after it."""
     membership = Membership(memory)
-    if member.snapshot is not None:
-        membership.replace(load_store(member.snapshot.data))
-        V2Extension.import_snapshot(member.snapshot.data, memory)
+    if snapshot is not None:
+        membership.replace(load_store(snapshot.data))
+        V2Extension.import_snapshot(snapshot.data, memory)
     v2 = V2Extension(memory, membership)
-    for entry in member.entries:
-        if entry.Index > index:
-            break
+    for entry in entries:
         try:
             _apply_entry(membership, v2, entry)
         except (MembershipError, MalformedMember, BadVersion, DecodeError):
             continue  # the member also rejected or skipped this entry
-    return membership.state(), memory.items(Bucket.V2)
+    return membership
 
 
 def _apply_entry(membership: Membership, v2: V2Extension, entry: WireEntry) -> None:

@@ -250,11 +250,12 @@ def test_help_lists_all_commands(utl: Utl) -> None:
         "import",
         "link",
         "migrate",
+        "salvage",
         "snapshot",
         "verify",
         "version",
     ]
-    assert listed[1:13] == commands
+    assert listed[1:14] == commands
 
 
 @pytest.mark.parametrize("value", ["-1", "x", str(2**64)])

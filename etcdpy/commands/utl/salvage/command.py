@@ -1,0 +1,135 @@
+"""The command `salvage`: checks its arguments, and writes the salvaged state as a restore would."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import sys
+import tempfile
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
+from etcdpy.commands.utl.database import REVISION_MAX, Contents, require_exists
+from etcdpy.commands.utl.lock import lock_for_reading
+from etcdpy.commands.utl.salvage.rebuild import rebuilt
+from etcdpy.commands.utl.salvage.report import Result, write_json, write_text
+from etcdpy.commands.utl.snapshot import read_member_flags, write_member
+from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
+from etcdpy.server.extension import Extension
+from etcdpy.server.snapshots import database, describe
+from etcdpy.state.auth import passwords
+from etcdpy.state.mvcc.records import main_of
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.utl.salvage.rebuild import Rebuilt
+    from etcdpy.server.startup.bootstrap import Layout
+    from etcdpy.state.cluster.bootstrap import Cluster
+
+_WRITERS: Final = {"simple": write_text, "json": write_json}
+_SCRATCH_CACHE_KIB: Final = 32 << 10
+
+
+def salvage(arguments: Sequence[str], options: Options) -> None:
+    """Create a new single-member cluster from a damaged data directory, and print what is lost."""
+    write = _WRITERS.get(options.text("write-out"))
+    if write is None:
+        raise CommandError("salvage supports the output formats simple and json", EXIT_BAD_FEATURE)
+    if len(arguments) != 1 or not arguments[0]:
+        raise CommandError("salvage requires exactly one argument, the data directory", EXIT_BAD_ARGUMENTS)
+    source = resolve_layout(arguments[0], options.text("from-wal-dir"))
+    cluster, target = read_member_flags(options)
+    _check_flags(options, cluster)
+    _check_directories(source, target, has_wal_flag=bool(options.text("from-wal-dir")))
+    root_hash = _read_root_password(options.text("root-password-file"))
+    # The report is printed only when the directory is complete, and the scratch database is gone by then.
+    with (
+        tempfile.TemporaryFile("w+", encoding="utf-8") as output,
+        lock_for_reading(source, options.seconds("timeout")),
+    ):
+        with (
+            create_data_directory(target) as staging,
+            _scratch_database(staging.data_dir / "scratch.db") as scratch,
+            rebuilt(source, scratch, staging.data_dir, root_hash) as salvaged,
+        ):
+            revision = salvaged.highest_revision + options.number("bump-revision")
+            _write_member(salvaged, staging, cluster, revision)
+            keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
+            write(output, salvaged.report, Result(target.data_dir, keys, revision))
+            output.seek(0)
+        shutil.copyfileobj(output, sys.stdout)
+
+
+def _check_flags(options: Options, cluster: Cluster) -> None:
+    if not options.text("data-dir"):
+        raise CommandError("--data-dir must name the new directory", EXIT_BAD_ARGUMENTS)
+    if len(cluster.members) != 1:
+        raise CommandError(
+            "--initial-cluster must have one member: salvage it, and then let the others join",
+            EXIT_BAD_ARGUMENTS,
+        )
+    if not 0 < options.number("bump-revision") <= REVISION_MAX // 4:
+        raise CommandError(f"--bump-revision must be between 1 and {REVISION_MAX // 4}", EXIT_BAD_ARGUMENTS)
+
+
+def _check_directories(source: Layout, target: Layout, *, has_wal_flag: bool) -> None:
+    require_exists(source.data_dir)
+    if has_wal_flag and not wal.exists(source.wal_dir):
+        raise CommandError(f"--from-wal-dir: {source.wal_dir} holds no log")
+    if not source.snap_dir.is_dir() and not source.wal_dir.is_dir():
+        raise CommandError(f"{source.data_dir} is not a data directory: it has no member/snap and no log")
+    for new in (target.data_dir, target.wal_dir):
+        for old in (source.data_dir, source.snap_dir, source.wal_dir):
+            if new.resolve().is_relative_to(old.resolve()):
+                raise CommandError(f"{new} is inside {old}, which salvage leaves unchanged")
+            if old.resolve().is_relative_to(new.resolve()):
+                raise CommandError(f"{new} contains {old}, which salvage leaves unchanged")
+
+
+def _read_root_password(file: str) -> bytes | None:
+    """Return the hash of the password in a file, if one is given."""
+    if not file:
+        return None
+    password = Path(file).read_bytes().rstrip(b"\r\n")
+    if not 0 < len(password) <= passwords.PASSWORD_BYTES_MAX:
+        raise CommandError(
+            f"--root-password-file: {file} must have 1 to {passwords.PASSWORD_BYTES_MAX} bytes",
+            EXIT_BAD_ARGUMENTS,
+        )
+    return passwords.hash_password(password, passwords.COST_DEFAULT)
+
+
+@contextmanager
+def _scratch_database(path: Path) -> Iterator[sqlite3.Connection]:
+    """Yield a temporary database, which keeps the memory use independent of the number of keys."""
+    try:
+        with closing(sqlite3.connect(path)) as scratch:
+            for setting in ("journal_mode = OFF", "synchronous = OFF", f"cache_size = -{_SCRATCH_CACHE_KIB}"):
+                scratch.execute(f"PRAGMA {setting}")
+            yield scratch
+    except sqlite3.OperationalError as error:
+        raise CommandError(f"cannot write {path}: {error}") from error
+    finally:
+        path.unlink(missing_ok=True)
+
+
+def _write_member(salvaged: Rebuilt, staging: Layout, cluster: Cluster, revision: int) -> None:
+    backend, alarms = salvaged.state.backend, salvaged.state.alarms
+    for alarm in alarms.list(NOSPACE):  # the new member raises its own if it lacks space too
+        alarms.deactivate(alarm.memberID, NOSPACE)
+    if alarms.is_active(CORRUPT):
+        salvaged.report.warn("the CORRUPT alarm is still set: check the data, then run `alarm disarm`")
+    backend.flush_sync()
+    last = backend.last(Bucket.KEY)
+    bump = revision - (0 if last is None else main_of(last[0]))
+    with backend.view() as view:
+        head, version = describe(view, Extension)
+        contents = Contents(database(view, head.conf_state, version), view.entries(Bucket.KEY), 0)
+        write_member(contents, staging, cluster, bump, backend.items(Bucket.V2), salvaged.identity_rows)

@@ -1,0 +1,276 @@
+"""Rebuilds the last state of a damaged member in a temporary database.
+
+The intact parts of the old database are the base, and the later log entries are applied to it. If that base
+has any doubt and the log still begins with the cluster's first entry, the whole log is replayed instead.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from google_crc32c import value as crc_of
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl.salvage.accounts import Accounts
+from etcdpy.commands.utl.salvage.catalog import Catalog, choose_catalog
+from etcdpy.commands.utl.salvage.keys import Keys
+from etcdpy.commands.utl.salvage.leases import rebuild_leases
+from etcdpy.commands.utl.salvage.log import Log
+from etcdpy.commands.utl.salvage.pages import Pages
+from etcdpy.commands.utl.salvage.replay import Replay, replay_exactly
+from etcdpy.commands.utl.salvage.report import Fate, Report
+from etcdpy.commands.utl.salvage.small import SmallTable, read_small_table
+from etcdpy.commands.utl.salvage.tables import Tables
+from etcdpy.commands.utl.salvage.unnamed import restore_unnamed
+from etcdpy.commands.utl.salvage.v2 import rebuild_v2
+from etcdpy.operations.backup.applying import offline_state
+from etcdpy.operations.backup.bases import temporary_backend
+from etcdpy.server.backup_settings import SETTINGS_KEY
+from etcdpy.server.snapshots import ReceivedDatabases
+from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
+from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
+from etcdpy.state.mvcc.record_import import import_records
+from etcdpy.state.mvcc.records import encode_revision, main_of
+from etcdpy.storage import bolt
+from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.buckets import DIGESTED
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+    from sqlite3 import Connection
+
+    from etcdpy.server.startup.bootstrap import Layout
+    from etcdpy.server.state import State
+    from etcdpy.storage.backend import Backend
+
+_SMALL: Final = tuple(bucket for bucket in DIGESTED if bucket not in (Bucket.ATTACHMENTS, Bucket.COUNTS))
+# The new member raises each TTL to its own minimum.
+_LEASE_TTL_MIN_S: Final = 1
+_HEAD_BYTES: Final = 64
+
+
+@dataclass(frozen=True, slots=True)
+class Rebuilt:
+    """The salvaged state.
+
+    Attributes:
+        highest_revision: the highest revision that the old member is known to have reached.
+        identity_rows: the backup settings, which a member remembers so that it can warn if a flag is lost.
+    """
+
+    state: State
+    report: Report
+    highest_revision: int
+    identity_rows: list[tuple[bytes, bytes]]
+
+
+@contextmanager
+def rebuilt(
+    source: Layout, scratch: Connection, directory: Path, root_hash: bytes | None
+) -> Iterator[Rebuilt]:
+    """Yield the salvaged state, whose temporary database is in `directory`. Raises CommandError."""
+    with Progress("Reading the log", in_bytes=False):
+        log = Log(scratch, source)
+    with ExitStack() as stack:
+        pages, catalog = _open_database(source, log, stack)
+        with Progress("Reading the pages", pages.size_bytes) as progress:
+            tables = Tables(scratch, pages, catalog, progress.advance)
+        rebuilder = _Rebuilder(scratch, tables, log)
+        rebuilder.check_sources(source)
+        with Progress("Rebuilding the keys", in_bytes=False):
+            state = rebuilder.rebuild(directory, stack, root_hash)
+        rebuilder.report_sources(source)
+        identity = rebuilder.small[Bucket.IDENTITY]
+        settings = [row for row in identity.rows.items() if row[0] == SETTINGS_KEY and identity.is_intact]
+        yield Rebuilt(state, rebuilder.report, rebuilder.highest_revision(state), settings)
+
+
+def _open_database(source: Layout, log: Log, stack: ExitStack) -> tuple[Pages, Catalog]:
+    """Open the database, or the received one that the next start would have installed."""
+    path = source.backend if source.backend.exists() else os.devnull
+    pages = Pages(stack.enter_context(open(path, "rb")).fileno())  # noqa: SIM115  # the stack closes it
+    if bolt.is_database(pages.read(0, _HEAD_BYTES)):
+        raise CommandError(f"{source.data_dir} is a data directory of etcd, which salvage cannot read")
+    catalog = choose_catalog(pages, log)
+    received = ReceivedDatabases(source.snap_dir).path(log.snapshot_index)
+    if (catalog.position or 0) < log.snapshot_index and received.exists():
+        pages = Pages(stack.enter_context(received.open("rb")).fileno())
+        catalog = choose_catalog(pages, log)
+    return pages, catalog
+
+
+class _Rebuilder:
+    """The steps from the damaged files to the salvaged state."""
+
+    def __init__(self, scratch: Connection, tables: Tables, log: Log) -> None:
+        self._scratch, self._tables, self._log = scratch, tables, log
+        self.report = Report(scratch)
+        self._keys = Keys(scratch, tables, self.report)
+        self.small: dict[Bucket, SmallTable] = {
+            bucket: read_small_table(tables, bucket, self.report) for bucket in _SMALL
+        }
+        self._position = tables.catalog.position
+        self._is_from_log = False
+
+    def check_sources(self, source: Layout) -> None:
+        """Refuse a log and a database that do not belong together."""
+        identity, metadata = self.small[Bucket.IDENTITY], self._log.metadata
+        stored = identity.rows.get(IDENTITY_KEY)
+        if metadata is None or stored is None or identity.digest is None or not identity.is_intact:
+            return
+        if stored != IDENTITY_IDS.pack(metadata.NodeID, metadata.ClusterID):
+            raise CommandError(
+                f"{source.backend} and the log in {source.wal_dir} belong to different members: check "
+                "--from-wal-dir, or move one of them away"
+            )
+
+    def rebuild(self, directory: Path, stack: ExitStack, root_hash: bytes | None) -> State:
+        self._keys.choose(self._log)
+        if not (self._keys.revision or self._log.last_index or self._tables.catalog.rows):
+            raise CommandError("nothing can be salvaged: no record and no log entry is readable")
+        accounts = Accounts(self.report)
+        state = None
+        if self._has_doubts() and self._log.starts_empty and self._log.covers(0, self._needed_index()):
+            with ExitStack() as attempt:
+                state = self._replay_whole_log(attempt.enter_context(temporary_backend(directory / "log.db")))
+                if state is not None:
+                    stack.enter_context(attempt.pop_all())
+        if state is None:
+            state = self._continue(stack.enter_context(temporary_backend(directory / "base.db")), accounts)
+        else:
+            self._is_from_log = True
+            self.report.clear()
+            self._scratch.execute("DELETE FROM placeholders")
+            Replay(state, self._scratch, self.report, accounts).run(self._log, self._needed_index())
+        for key in self._keys.keys_after(encode_revision(state.store.revision + 1)):
+            self.report.add(key, Fate.UNCERTAIN, "a page has a later change of it, which the log lacks")
+        log = self._log
+        self.report.is_end_unknown = not log.exists or log.has_bad_end or self._is_ahead_of_log()
+        is_verified = self.report.is_complete and (self._is_from_log or self._tables.catalog.seal is not None)
+        accounts.finish(state.backend, root_hash, is_verified=is_verified)
+        return state
+
+    def _is_ahead_of_log(self) -> bool:
+        return max(self._log.last_index, self._log.snapshot_index) < (self._position or 0)
+
+    def _has_doubts(self) -> bool:
+        has_placeholders = self._scratch.execute("SELECT 1 FROM placeholders").fetchone() is not None
+        return (
+            has_placeholders
+            or self._position is None
+            or self._tables.catalog.seal is None
+            or bool(self._keys.unverified or self.report.listed_keys or self.report.unnamed)
+            or not all(table.is_intact for table in self.small.values())
+        )
+
+    def _needed_index(self) -> int:
+        """Return the index that a replay must reach without a hole, to replace the database."""
+        if self._position is None or self._tables.is_mixed:
+            return self._log.last_index if self._keys.revision else 0
+        return self._position
+
+    def _replay_whole_log(self, backend: Backend) -> State | None:
+        """Return the state at `_needed_index`, or None if it lacks an intact record of the database."""
+        state = offline_state(backend, _LEASE_TTL_MIN_S)
+        if any(index <= self._needed_index() for index in self._log.unchecked) or not replay_exactly(
+            state, self._log, self._needed_index()
+        ):
+            return None
+        for record, crc in self._keys.verified_records():
+            data = backend.get(Bucket.KEY, record)
+            is_compacted = data is None and main_of(record) <= state.store.compact_revision
+            if not is_compacted and (data is None or crc_of(data) != crc):
+                return None
+        return state
+
+    def _continue(self, backend: Backend, accounts: Accounts) -> State:
+        """Load the intact parts of the database, and apply the log to them."""
+        log, small, report = self._log, self.small, self.report
+        position = self._position
+        if position is None:
+            # The database includes at least the entries up to the raft snapshot, unless its pages are lost.
+            is_whole = bool(self._tables.catalog.rows) and not self._tables.is_mixed
+            position = log.snapshot_index if is_whole else max(log.first_index - 1, 0)
+            if log.exists:
+                report.warn(
+                    f"the database's place in the log is unknown; entries after {position} were applied"
+                )
+        if not small[Bucket.LEASE].is_intact:
+            rebuild_leases(small[Bucket.LEASE], self._keys, log, position, report)
+        accounts.rebuild(small, log, position)
+        v2_position = rebuild_v2(small, log, position, report)
+        self._load(backend)
+        state = offline_state(backend, _LEASE_TTL_MIN_S)
+        if report.unnamed:
+            restore_unnamed(state, self._scratch, self._keys, log.requests(position), report)
+        replay = Replay(state, self._scratch, report, accounts)
+        replay.v2_position = v2_position
+        replay.has_diverged = bool(report.unnamed)
+        replay.doubts_leases = not small[Bucket.LEASE].is_intact
+        replay.doubts_auth_revision = self._tables.catalog.seal is None
+        replay.doubts_all = (
+            self._position is None or self._tables.is_mixed or not small[Bucket.ALARM].is_intact
+        )
+        replay.run(log, position)
+        return state
+
+    def _load(self, backend: Backend) -> None:
+        for bucket, table in self.small.items():
+            if bucket not in (Bucket.META, Bucket.IDENTITY):
+                for key, value in table.rows.items():
+                    backend.put(bucket, key, value)
+        meta = self.small[Bucket.META]
+        compacted = main_of(meta.rows.get(SCHEDULED, b"")) if meta.is_intact else 0
+        if meta.digest is None:
+            compacted = min(compacted, self._keys.revision)
+        if compacted:
+            backend.put(Bucket.META, SCHEDULED, encode_revision(compacted))
+            backend.put(Bucket.META, FINISHED, encode_revision(compacted))
+        leases = {int.from_bytes(key, signed=True) for key in self.small[Bucket.LEASE].rows}
+        import_records(backend, self._keys.records(), leases)
+        last = backend.last(Bucket.KEY)
+        if self._keys.revision > (0 if last is None else main_of(last[0])):
+            backend.put(Bucket.KEY, encode_revision(self._keys.revision), b"")
+        backend.flush_sync()
+
+    def highest_revision(self, state: State) -> int:
+        highest = max(state.store.revision, self._keys.revision)
+        if self.report.is_complete:
+            return highest
+        # A restore may have raised the revision by billions. Clients reveal that in their compactions.
+        compactions = (request.revision for kind, request, _ in self._log.requests() if kind == "compaction")
+        return max(chain((highest,), (one for one in compactions if one < 1 << 60)))
+
+    def report_sources(self, source: Layout) -> None:
+        """Add the warnings about the files as a whole."""
+        report, log, keys = self.report, self._log, self._keys
+        report.warnings += log.warnings
+        if not log.exists:
+            report.warn(
+                f"{source.wal_dir} has no log, so the latest writes may be lost. If the log is elsewhere, "
+                "salvage again with --from-wal-dir"
+            )
+        elif log.has_bad_end:
+            report.warn("the log ends in an unreadable record; unless a crash has torn it, writes are lost")
+        elif self._is_ahead_of_log():
+            report.warn("the log ends before the database, so the latest writes may be lost")
+        if self._is_from_log:
+            report.warn("the database is damaged or cannot be verified, so it was rebuilt from the log")
+            return
+        if self._tables.is_mixed:
+            report.warn(
+                f"{source.backend} is missing, or has lost its list of tables. Its last revision is unknown: "
+                "if clients have seen a higher one than the new member's, raise --bump-revision"
+            )
+        elif self._tables.catalog.seal is None:
+            report.warn("the database has no usable digests, so leases, users and v2 keys cannot be verified")
+        if keys.unverified:
+            report.warn(f"{keys.unverified} records have no checksum, so a changed value would go unnoticed")
+        if keys.rebuilt:
+            report.warn(f"{keys.rebuilt} damaged records were rebuilt, and match their checksums")

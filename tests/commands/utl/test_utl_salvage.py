@@ -1,0 +1,468 @@
+"""`etcdpyutl salvage`: each kind of damage, and seeded random damage."""
+
+import json
+import os
+import random
+import shutil
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+
+import lmdb
+import pytest
+
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.auth_pb2 import Role, User
+from etcdpy.server.startup.bootstrap import lock_data_directory
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend.environment import ENGINE
+from tests.commands.utl import salvaging
+from tests.commands.utl.conftest import Utl
+from tests.commands.utl.salvaging import (
+    DATABASE,
+    LEASE,
+    LONG_KEY,
+    PASSWORD,
+    Served,
+    append,
+    apply,
+    copy,
+    delete,
+    image_of,
+    overwrite,
+    put,
+    put_if,
+    put_v2,
+    replace_in,
+    request,
+    salvage,
+    segment,
+    serve,
+    unreadable,
+    zero_pages,
+)
+from tests.damage.pages import BRANCHES, FREE_LIST, MAIN, META_PAGE
+from tests.releases import stored_data
+from tests.releases.surface import RELEASES
+from tests.support.groups import sized
+
+pytestmark = pytest.mark.lengthy
+
+BLOCK = 4096
+
+
+@dataclass
+class Original:
+    """An intact directory, and what a member serves from it."""
+
+    path: Path
+    truth: Served
+
+
+@pytest.fixture(scope="module")
+def founded(tmp_path_factory: pytest.TempPathFactory) -> Original:
+    """A member whose log begins with the cluster's first entry."""
+    path = tmp_path_factory.mktemp("founded") / "data"
+    salvaging.fill(path)
+    return Original(path, serve(path))
+
+
+@pytest.fixture(scope="module")
+def restored(founded: Original, tmp_path_factory: pytest.TempPathFactory) -> Original:
+    """A member whose log has only the latest writes. The last of them are not applied or committed."""
+    utl = Utl(tmp_path_factory.mktemp("restored"))
+    path = utl.directory / "data"
+    utl.run_ok("snapshot", "restore", founded.path / DATABASE, "--skip-hash-check", f"--data-dir={path}")
+    serve(path)
+    recent = [put(b"recent/%02d" % n, b"recent value %02d" % n) for n in range(60)]
+    apply(path, [put_v2("/dir/a", "first v2 value"), *recent], snapshot_count=50)
+    apply(path, [put_v2("/dir/b", "second v2 value"), put(b"last", b"applied")])
+    append(path, [put(b"tail", b"uncommitted"), delete(b"key/002"), put_v2("/dir/c", "third v2 value")])
+    return Original(path, serve(copy(path, utl.directory / "truth")))
+
+
+@pytest.fixture
+def data(restored: Original, tmp_path: Path) -> Path:
+    return copy(restored.path, tmp_path / "data")
+
+
+@pytest.fixture
+def truth(restored: Original) -> Served:
+    return restored.truth
+
+
+def remove_checksums(data: Path) -> None:
+    """Leave the file as a release before 0.4.0 writes it."""
+    with lmdb.open(str(data / DATABASE), subdir=False, max_dbs=32, lock=False, lib_version=ENGINE) as env:
+        for _ in range(3):  # so that neither meta page leads to a seal
+            with env.begin(write=True) as txn:
+                txn.drop(env.open_db(b"sums", txn=txn))
+                txn.delete(b"seal")
+                txn.put(b"tally", b"")
+
+
+def test_intact_directory_keeps_everything_also_beyond_the_commit_index(
+    utl: Utl, data: Path, truth: Served
+) -> None:
+    result = salvage(utl, data, maintains=True)
+    assert result.served.content() == truth.content()
+    assert result.served.keys[b"tail"].value == b"uncommitted"
+    assert result.served.revision == truth.revision + 1_000_000_000
+    assert (result.fates, result.warnings, result.report["isListComplete"]) == ({}, "", True)
+
+
+def test_lost_and_older_keys_are_listed(utl: Utl, data: Path, truth: Served) -> None:
+    for value in (b"first of 001", b"second of 003", b"value of the long key"):
+        replace_in(data / DATABASE, value, value.upper())
+    result = salvage(utl, data)
+    assert result.fates == {b"key/001": "lost", b"key/003": "older", LONG_KEY: "lost"}
+    assert result.differences(truth) == set(result.fates)
+    older = result.served.keys[b"key/003"]
+    assert older.value.startswith(b"first of 003")
+    assert older.mod_revision > truth.revision
+    lines = utl.run_ok("salvage", data, "--data-dir=text").splitlines()
+    assert lines[0] == 'lost: key "key/001": its value of revision 3 is lost'
+    assert lines[-2] == f"Salvaged {len(truth.keys) - 2} keys to text. Listed keys: 3."
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        ("index",),
+        ("links",),
+        ("sums",),
+        ("tails", "counts", "attachments"),
+        ("meta",),
+        ("members", "cluster", "identity"),
+        ("auth",),
+        ("v2",),
+        (BRANCHES,),
+        (MAIN,),
+        (META_PAGE,),
+        (FREE_LIST,),
+    ],
+    ids="-".join,
+)
+def test_redundant_pages_cost_nothing(utl: Utl, data: Path, truth: Served, tables: tuple[str, ...]) -> None:
+    zero_pages(data, *tables)
+    result = salvage(utl, data)
+    assert result.served.content() == truth.content()
+    assert result.fates == {}
+
+
+def test_both_meta_pages_can_be_lost(utl: Utl, data: Path, truth: Served) -> None:
+    overwrite(data / DATABASE, 0, bytes(2 * image_of(data).page_bytes))
+    assert salvage(utl, data).served.content() == truth.content()
+
+
+def test_records_are_rebuilt_from_a_log_that_begins_later(utl: Utl, data: Path, truth: Served) -> None:
+    replace_in(data / DATABASE, b"recent value", b"RECENT VALUE")
+    result = salvage(utl, data)
+    assert result.served.content() == truth.content()
+    assert "60 damaged records were rebuilt" in result.warnings
+
+
+@pytest.mark.parametrize("damage", ["missing", "truncated", "zeroed", "unchecked"])
+def test_whole_log_replaces_the_database(utl: Utl, founded: Original, damage: str) -> None:
+    data = copy(founded.path, utl.directory / "data")
+    if damage == "missing":
+        (data / DATABASE).unlink()
+    elif damage == "truncated":
+        os.truncate(data / DATABASE, 10 * BLOCK)
+    elif damage == "zeroed":
+        zero_pages(data, "key", "lease", "authUsers")
+    else:
+        remove_checksums(data)
+        replace_in(data / DATABASE, b"first of 001", b"first of 007")
+    result = salvage(utl, data)
+    assert result.served.content() == founded.truth.content()
+    assert (result.fates, result.report["isListComplete"]) == ({}, True)
+
+
+@pytest.mark.parametrize("share", [0, 0.3, 0.6, 0.9])
+def test_truncated_database_keeps_its_readable_records(
+    utl: Utl, data: Path, truth: Served, share: float
+) -> None:
+    os.truncate(data / DATABASE, int(share * (data / DATABASE).stat().st_size))
+    rest = (data / DATABASE).read_bytes()
+    result = salvage(utl, data)
+    readable = [key for key, record in truth.keys.items() if record.SerializeToString() in rest]
+    readable = [key for key in readable if key != b"large"]  # its leaf, index entry and checksum may be lost
+    for key in [*readable, b"recent/00", b"tail"]:
+        assert result.served.keys[key].value == truth.keys[key].value
+    assert result.differences(truth) <= set(result.fates) or not result.report["isListComplete"]
+    assert result.served.is_auth_enabled
+    assert result.served.v2 == truth.v2
+
+
+def test_deleted_key_stays_deleted_without_its_tombstone(utl: Utl, data: Path, truth: Served) -> None:
+    tombstone = b"t\n\x07key/040"
+    zero_pages(data, "index", containing=b"key/040")
+    replace_in(data / DATABASE, tombstone, tombstone.upper())
+    result = salvage(utl, data)
+    assert result.served.content() == truth.content()
+
+
+def test_deleted_key_that_comes_back_is_listed(utl: Utl, data: Path) -> None:
+    zero_pages(data, "sums", "index")
+    replace_in(data / DATABASE, b"t\n\x07key/040", bytes(10))
+    result = salvage(utl, data)
+    assert b"key/040" in result.served.keys
+    assert any("change or deletion" in one["reason"] for one in result.report["keys"])
+    assert b"key/040" in result.fates
+
+
+def test_record_without_a_name_is_listed_by_its_revision(utl: Utl, data: Path, truth: Served) -> None:
+    zero_pages(data, "index", containing=b"key/001")
+    replace_in(data / DATABASE, b"first of 001", b"FIRST OF 001")
+    result = salvage(utl, data)
+    assert result.report["unnamedRevisions"] == [{"first": 3, "last": 3}]
+    assert (result.differences(truth), result.report["isListComplete"]) == ({b"key/001"}, False)
+
+
+def test_log_names_the_keys_that_the_database_has_no_trace_of(utl: Utl, data: Path, truth: Served) -> None:
+    zero_pages(data, "index", "key", containing=b"recent/10")
+    result = salvage(utl, data)
+    assert result.served.keys[b"recent/10"].value == truth.keys[b"recent/10"].value
+    assert result.fates[b"recent/10"] == "uncertain"
+
+
+def test_large_value_outlives_its_leaf(utl: Utl, data: Path, truth: Served) -> None:
+    zero_pages(data, "key", containing=encode_revision(truth.keys[b"large"].mod_revision))
+    assert salvage(utl, data).served.keys[b"large"] == truth.keys[b"large"]
+
+
+def test_only_a_compare_of_a_lost_value_is_in_doubt(utl: Utl, data: Path, truth: Served) -> None:
+    lost = truth.keys[b"key/001"]
+    tail = [
+        put_if(b"by revision", compared=lost.key, target=pb.Compare.MOD, mod_revision=lost.mod_revision),
+        delete(b"key/004"),
+        put(b"key/005", b"replaced"),
+        put_if(b"by value", compared=lost.key, target=pb.Compare.VALUE, value=lost.value),
+    ]
+    append(data, tail)
+    expected = serve(copy(data, utl.directory / "truth"))
+    for value in (b"first of 001", b"first of 004", b"first of 005"):
+        replace_in(data / DATABASE, value, value.upper())
+    result = salvage(utl, data)
+    assert result.fates == {lost.key: "lost", b"by value": "uncertain"}
+    assert result.differences(expected) == set(result.fates)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (LEASE.to_bytes(8) + b"\x08", (LEASE + 1).to_bytes(8) + b"\x08"),
+        (b"\x1a\x04key0", b"\x1a\x04keyp"),
+        (b"authEnabled\x01", b"authEnabled\x00"),
+    ],
+    ids=["lease", "permission", "switch"],
+)
+def test_flipped_bit_is_corrected_by_the_digest(
+    utl: Utl, data: Path, truth: Served, old: bytes, new: bytes
+) -> None:
+    replace_in(data / DATABASE, old, new)
+    assert salvage(utl, data).served.content() == truth.content()
+
+
+def test_lost_lease_is_granted_again(utl: Utl, data: Path, truth: Served) -> None:
+    zero_pages(data, "lease", containing=LEASE.to_bytes(8))
+    result = salvage(utl, data)
+    assert (result.fates, result.served.keys) == ({b"leased": "lease"}, truth.keys)
+    assert (result.served.leases[LEASE], result.served.leases[LEASE + 299]) == (3600, 9299)
+
+
+def test_unverifiable_grants_are_removed_and_printed(utl: Utl, data: Path) -> None:
+    replace_in(data / DATABASE, b"\x1a\x04key0", b"\x1a\x04zzzz")
+    replace_in(data / DATABASE, b"\x1a\x06reader", b"\x1a\x06writer")
+    result = salvage(utl, data, maintains=True)
+    assert not Role.FromString(result.served.roles[b"reader"]).keyPermission
+    assert not User.FromString(result.served.users[b"ann"]).roles
+    assert 'grant them again: read "key/" to "zzzz"' in result.warnings
+    assert 'grant them again: "writer"' in result.warnings
+
+
+def test_authentication_stays_on_without_the_users(utl: Utl, data: Path, truth: Served) -> None:
+    zero_pages(data, "auth", "authUsers")
+    result = salvage(utl, data)
+    assert (result.served.is_auth_enabled, result.served.keys) == (True, truth.keys)
+    assert "--root-password-file" in result.warnings
+    (utl.directory / "password").write_text(f"{PASSWORD}\n")
+    assert salvage(utl, data, "--root-password-file=password", maintains=True).served.is_auth_enabled
+
+
+def test_database_without_checksums_is_salvaged_with_a_warning(utl: Utl, data: Path, truth: Served) -> None:
+    remove_checksums(data)
+    zero_pages(data, "key", containing=b"first of 100")
+    result = salvage(utl, data, maintains=True)
+    assert set(result.fates) == result.differences(truth) != set()
+    assert "records have no checksum" in result.warnings
+
+
+def test_write_that_an_unverified_auth_revision_rejects_is_listed(utl: Utl, data: Path) -> None:
+    remove_checksums(data)
+    replace_in(data / DATABASE, b"authRevision\0", b"authRevision\1")
+    assert salvage(utl, data).fates[b"tail"] == "uncertain"
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+def test_directory_of_an_earlier_release_is_salvaged(utl: Utl, release: Path) -> None:
+    stored_data.unpack(release / "files.tar.xz", utl.directory / "release")
+    data = copy(utl.directory / "release/data", utl.directory / "data")
+    truth = serve(copy(data, utl.directory / "truth"))
+    zero_pages(data, "index")
+    assert salvage(utl, data).served.content() == truth.content()
+    shutil.rmtree(data / "member/wal")
+    served = salvage(utl, data).served  # without the last writes, which are only in the log
+    assert (served.users[b"root"], served.is_auth_enabled) == (truth.users[b"root"], True)
+    stored = (data / DATABASE).read_bytes()
+    flushed = {key: record for key, record in truth.keys.items() if record.SerializeToString() in stored}
+    assert {key: served.keys[key] for key in flushed} == flushed != {}
+
+
+def test_entries_after_a_hole_in_the_log_are_kept(utl: Utl, data: Path) -> None:
+    guarded = put_if(b"guarded", compared=b"hole/100", target=pb.Compare.VERSION, version=1)
+    append(data, [*(put(b"hole/%03d" % n, bytes([1]) * 100) for n in range(200)), guarded])
+    start = segment(data).read_bytes().index(b"hole/100") // BLOCK * BLOCK
+    with unreadable(segment(data), start, start + BLOCK):
+        result = salvage(utl, data)
+    (hole,) = result.report["missingEntries"]
+    kept = [key for key in result.served.keys if key.startswith(b"hole/")]
+    assert 200 - len(kept) == hole["last"] - hole["first"] + 1 < 30
+    assert (result.fates[b"guarded"], result.report["isListComplete"]) == ("uncertain", False)
+
+
+def test_lost_entries_cannot_leave_authentication_off(utl: Utl) -> None:
+    data = utl.directory / "data"
+    serve(data)
+    *users, enable = salvaging.accounts()
+    apply(data, users)
+    append(data, [enable, request("put", pb.PutRequest(key=b"a"), auth_revision=7)])
+    replace_in(segment(data), enable, bytes(len(enable)))
+    result = salvage(utl, data, maintains=True)
+    assert (result.served.is_auth_enabled, list(result.served.keys)) == (True, [b"a"])
+
+
+@pytest.mark.parametrize("damage", ["torn", "missing"])
+def test_lost_end_of_the_log_is_reported(utl: Utl, data: Path, damage: str) -> None:
+    if damage == "torn":
+        os.truncate(segment(data), segment(data).read_bytes().index(b"uncommitted"))
+    else:
+        shutil.rmtree(data / "member/wal")
+    result = salvage(utl, data)
+    assert (b"last" in result.served.keys, b"tail" in result.served.keys) == (True, False)
+    assert not result.report["isListComplete"]
+
+
+def test_damage_to_applied_entries_and_snapshots_costs_nothing(utl: Utl, data: Path, truth: Served) -> None:
+    replace_in(segment(data), b"recent value 30", b"RECENT VALUE 30")
+    for path in (data / "member/snap").glob("*.snap"):
+        overwrite(path, 20, b"damage")
+    result = salvage(utl, data)
+    assert (result.served.content(), result.report["isListComplete"]) == (truth.content(), True)
+
+
+def test_v2_keys_are_kept_as_far_as_they_are_readable(utl: Utl, data: Path, truth: Served) -> None:
+    replace_in(data / DATABASE, b'["/1/dir",', b"[?????????")
+    for path in (data / "member/snap").glob("*.snap"):
+        path.unlink()
+    result = salvage(utl, data)
+    assert result.served.v2 == truth.v2
+    assert "v2 keys may be lost or wrong" in result.warnings
+
+
+def test_logs_can_have_directories_of_their_own(utl: Utl, data: Path, truth: Served) -> None:
+    (data / "member/wal").rename(utl.directory / "old-wal")
+    flags = ["--data-dir=new", "--from-wal-dir=old-wal", "--wal-dir=new-wal", "-w", "json"]
+    assert json.loads(utl.run_ok("salvage", data, *flags))["warnings"] == []
+    assert serve(utl.directory / "new", wal_dir=utl.directory / "new-wal").content() == truth.content()
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ("--data-dir=data", "is inside"),
+        ("--data-dir=link/new", "is inside"),
+        ("--data-dir=new --wal-dir=data/log", "is inside"),
+        ("--data-dir=.", "contains"),
+        ("--data-dir=used", "not empty"),
+        ("--data-dir=new --from-wal-dir=used", "holds no log"),
+        ("--data-dir=new --bump-revision=0", "must be between"),
+        ("--data-dir=new --initial-cluster=default=http://localhost:2380,b=http://b:1", "one member"),
+        ("--data-dir=new --root-password-file=used/file", "must have 1 to 72 bytes"),
+        ("--data-dir=new -w table", "simple and json"),
+    ],
+)
+def test_bad_arguments_create_nothing(utl: Utl, data: Path, flags: str, message: str) -> None:
+    (utl.directory / "link").symlink_to(data)
+    (utl.directory / "used").mkdir()
+    (utl.directory / "used/file").touch()
+    before = set(utl.directory.rglob("*"))
+    result = utl.run("salvage", "data", *flags.split())
+    assert result.code != 0
+    assert message in result.error_text
+    assert set(utl.directory.rglob("*")) == before
+
+
+def test_running_member_is_refused(utl: Utl, data: Path) -> None:
+    descriptor = lock_data_directory(resolve_layout(str(data), ""))
+    result = utl.run("salvage", data, "--data-dir=new", "--timeout=10ms")
+    os.close(descriptor)
+    assert "stop the member first" in result.error_text
+    assert not (utl.directory / "new").exists()
+
+
+def test_log_of_another_member_is_refused(utl: Utl, data: Path) -> None:
+    serve(utl.directory / "other", initial_cluster_token="other")
+    result = utl.run("salvage", data, "--data-dir=new", "--from-wal-dir=other/member/wal")
+    assert "belong to different members" in result.error_text
+    assert not (utl.directory / "new").exists()
+
+
+def damage_at_random(data: Path, earlier: bytes, rng: random.Random) -> AbstractContextManager[None]:
+    """Damage one page that is in use. The damage lasts at least as long as the returned context."""
+    image, path = image_of(data), data / DATABASE
+    table = rng.choice([*sorted(image.pages), *["key", "index", "sums"] * 4])
+    page = rng.choice(image.pages[table])
+    size, start = image.page_bytes, page.number * image.page_bytes
+    kind = rng.choice(
+        ["bit"] * 5 + ["bytes", "sector", "zeros", "garbage", "unreadable", "stale", "misplaced"]
+    )
+    offset = rng.choice(rng.choice(page.live))
+    if kind == "unreadable":
+        return unreadable(path, start, start + size)
+    place, content = {
+        "bit": (offset, bytes([image.data[offset] ^ 1 << rng.randrange(8)])),
+        "bytes": (offset, rng.randbytes(3)),
+        "sector": (offset // 512 * 512, bytes(512)),
+        "zeros": (start, bytes(size)),
+        "garbage": (start, rng.randbytes(size)),
+        "stale": (start, earlier[start : start + size].ljust(size, b"\0")),
+        "misplaced": (start, image.content(rng.randrange(len(image.data) // size))),
+    }[kind]
+    overwrite(path, place, content)
+    return nullcontext()
+
+
+@pytest.mark.sized
+@pytest.mark.parametrize("seed", range(sized(16, 1_000)))
+def test_random_damage_changes_only_listed_keys(utl: Utl, data: Path, seed: int) -> None:
+    earlier = (data / DATABASE).read_bytes()
+    apply(data, [put(b"key/%03d" % n, b"third") for n in range(seed % 7, 300, 40)])
+    append(data, [put(b"tail", b"again"), delete(b"key/100", b"key/110")])
+    truth = serve(copy(data, utl.directory / "truth"))
+    (utl.directory / "password").write_text(PASSWORD)
+    with damage_at_random(data, earlier, random.Random(seed)):
+        result = salvage(utl, data, "--root-password-file=password", maintains=True)
+    served = result.served
+    assert result.differences(truth) <= set(result.fates)
+    assert len(result.fates) < 100
+    assert served.revision > truth.revision
+    assert served.is_auth_enabled
+    assert served.v2 == truth.v2
+    assert served.leases == truth.leases or "leases is damaged" in result.warnings
+    for name, role in served.roles.items():
+        assert role == truth.roles.get(name) or not Role.FromString(role).keyPermission
+    for name, user in served.users.items():
+        assert name == b"root" or user == truth.users.get(name) or not User.FromString(user).roles
