@@ -5,6 +5,7 @@
     pool        our descriptor pool, which is not shared with other etcd clients in the process
     names       user, role and member names that are not valid UTF-8
     version     our version, and the etcd version that members report
+    unprocessed the trailer of a failed RPC that has had no effect
     sizes       byte sizes as etcd's programs print them
 
 Field numbers are shared with etcd members, clients and stored data, so they never change. Use the generated

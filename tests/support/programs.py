@@ -167,12 +167,21 @@ def conda_program(name: str, package: str) -> str:
 
 def built_naming_program() -> Path:
     """Return the Go program that registers and resolves a service, built if it is out of date."""
+    return _built_go_client("naming")
+
+
+def built_writers_program() -> Path:
+    """Return the Go program that writes with many callers, built if it is out of date."""
+    return _built_go_client("writers")
+
+
+def _built_go_client(name: str) -> Path:
     go, module = installed_program("go"), GO_MODULES / f"etcd-{REFERENCE_RELEASE}"
     with locked_cache() as cache:
         subprocess.run(
-            [go, "build", "-buildvcs=false", "-o", cache / "naming", "./naming"], cwd=module, check=True
+            [go, "build", "-buildvcs=false", "-o", cache / name, f"./{name}"], cwd=module, check=True
         )
-    return cache / "naming"
+    return cache / name
 
 
 @contextlib.contextmanager
@@ -210,4 +219,5 @@ if __name__ == "__main__":
     for each in GO_RELEASES:
         print(built_programs(each))  # noqa: T201 - a program
     print(built_naming_program())  # noqa: T201
+    print(built_writers_program())  # noqa: T201
     print(built_kubernetes_tests())  # noqa: T201

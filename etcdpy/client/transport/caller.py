@@ -26,7 +26,7 @@ from etcdpy.client.errors import (
     error_from_status,
 )
 from etcdpy.client.settings import BadEndpoint, Endpoint
-from etcdpy.client.transport.retry import Attempts, Backoff, Decision
+from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -197,14 +197,19 @@ class Caller:
                     else:
                         response = await self._first_response(target, rpc, request, _left(deadline), metadata)
                 except (grpc.RpcError, Unavailable, ValueError) as raw:
-                    error = self._error_of_attempt(raw, deadline)
+                    error, is_refused = self._error_of_attempt(raw, deadline), is_unprocessed(raw)
                 else:
                     if self.namespace is not None:
                         self.namespace.leave(response)
                     return response
                 attempts = attempts or Attempts(repeatable=repeatable, has_user=has_user)
                 backoff = backoff or self.new_backoff(fixed)
-                await self._prepare_retry(error, attempts.decide(error), target, token, backoff, deadline)
+                if is_refused:
+                    has_other = fixed is None and len(self._endpoints) > 1
+                    decision = attempts.decide_unprocessed(has_other_endpoint=has_other)
+                else:
+                    decision = attempts.decide(error)
+                await self._prepare_retry(error, decision, target, token, backoff, deadline)
         except EtcdError as last:
             last.maybe_applied = (
                 attempts is not None and attempts.maybe_executed and (writes or not repeatable)

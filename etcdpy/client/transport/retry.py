@@ -1,10 +1,10 @@
 """Decides whether a failed RPC is retried, and computes the backoff. Uses no clock and no socket.
 
-The rules match etcd's own client. An RPC that was definitely not sent is retried at the next endpoint. A
-repeatable RPC is retried even if it may have been executed. Any other RPC is retried only if its token was
-rejected. That is safe because the server checks the token before it executes the request. Only Lock and
-Campaign check the token again after writing their key. A retry of these uses the same lease, and therefore
-writes the same key.
+The rules match etcd's own client. An RPC that was definitely not sent, or that a member marks as
+unprocessed, is retried at the next endpoint. A repeatable RPC is retried even if it may have been executed.
+Any other RPC is retried only if its token was rejected. That is safe because the server checks the token
+before it executes the request. Only Lock and Campaign check the token again after writing their key. A retry
+of these uses the same lease, and therefore writes the same key.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from etcdpy.client.errors import (
     NoSpace,
     NotSent,
 )
+from etcdpy.proto.unprocessed import UNPROCESSED_TRAILER
 
 if TYPE_CHECKING:
     import random
@@ -96,6 +97,10 @@ class Attempts:
             return Decision.NEXT_ENDPOINT
         return Decision.RAISE
 
+    def decide_unprocessed(self, *, has_other_endpoint: bool) -> Decision:
+        """Decide what to do about an attempt that the member has refused before it had any effect."""
+        return Decision.NEXT_ENDPOINT if has_other_endpoint or self._repeatable else Decision.RAISE
+
     def _is_new_token_accepted(self, error: EtcdError) -> bool:
         """Return whether the server would accept the same request with a new token.
 
@@ -138,6 +143,12 @@ def may_have_been_applied(error: EtcdError) -> bool:
         # UNKNOWN is used both for etcd's rejections that have no specific code and for proxy failures.
         return not error.text.startswith(_REFUSALS)
     return error.code in _OUTCOME_UNKNOWN
+
+
+def is_unprocessed(error: Exception) -> bool:
+    """Return whether an error of grpcio has a member's promise that the RPC had no effect."""
+    read_trailers = getattr(error, "trailing_metadata", None)  # an interceptor may raise any RpcError
+    return read_trailers is not None and UNPROCESSED_TRAILER in tuple(read_trailers() or ())
 
 
 def is_response_too_large(error: EtcdError) -> bool:

@@ -62,6 +62,22 @@ class RpcError(Exception):
         return f"rpc error: code = {GO_NAMES[self.code]} desc = {self.message}"
 
 
+class Unprocessed(RpcError):
+    """The status of a call that has had no effect, and that its client should send to another member.
+
+    Use it only before any part of the call was proposed or answered, because clients then repeat even a
+    write.
+
+    Attributes:
+        ends_connection: also take this member out of the client's rotation (`rpc.port.redirection`).
+    """
+
+    def __init__(self, cause: Exception, *, ends_connection: bool) -> None:
+        status = to_rpc_error(cause)
+        super().__init__(status.code, status.message)
+        self.ends_connection = ends_connection
+
+
 # The exceptions that a request can cause in a service. Anything else is a bug and must not become a response.
 FAULTS: tuple[type[Exception], ...] = (
     RpcError,

@@ -18,11 +18,17 @@ from mypy_extensions import mypyc_attr
 from etcdpy.api.rpc.grpc.backpressure import WRITE_BYTES_MAX, Backpressure, Need
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED, CallMetrics
-from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error, unknown_path
+from etcdpy.api.rpc.grpc.errors import FAULTS, Unprocessed, to_rpc_error, unknown_path
 from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.server.errors import InvalidClientApiVersion, NoLeader, NotCapable, NotSupportedForLearner
+from etcdpy.server.errors import (
+    Damaged,
+    InvalidClientApiVersion,
+    NoLeader,
+    NotCapable,
+    NotSupportedForLearner,
+)
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.errors import RpcError
@@ -161,6 +167,11 @@ class Router:
             check()
 
     @property
+    def sends_clients_away(self) -> bool:
+        """Whether calls are refused in a way that ends their connections (`rpc.port.redirection`)."""
+        return isinstance(self._member.guard.refusal, Damaged)
+
+    @property
     def paths(self) -> list[str]:
         return list(self._methods)
 
@@ -185,6 +196,7 @@ class Router:
             if member.is_learner:
                 _check_learner(method, data)
             if member.is_damaged and not method.while_damaged:
+                self._check_not_aside(method)
                 member.guard.check_serving()
             _check_utf8(metadata.get("client-api-version"))
         except FAULTS as error:
@@ -212,6 +224,13 @@ class Router:
         except FAULTS as error:
             _fail(method, call, data, error)
 
+    def _check_not_aside(self, method: Method) -> None:
+        """Raise Unprocessed if this member has stepped aside. A call that has waited is checked again."""
+        member = self._member
+        refusal = member.guard.refusal if member.is_damaged else None
+        if isinstance(refusal, Damaged) and not method.while_damaged:
+            raise Unprocessed(refusal, ends_connection=True)
+
     def _handle_in_turn(self, method: Method, call: Call, data: bytes) -> None:
         if not method.writes or call.client.admits(Need.WRITE):
             method.handler(call, data)
@@ -221,6 +240,7 @@ class Router:
     def _resume_write(self, method: Method, call: Call, data: bytes) -> None:
         if call.metadata.get("hasleader") == "true" and not self._member.leader_id:
             raise NoLeader
+        self._check_not_aside(method)
         method.handler(call, data)
 
     def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
@@ -240,6 +260,7 @@ class Router:
             if call.closed:
                 return
             try:
+                self._check_not_aside(method)
                 self._handle_in_turn(method, call, data)
             except FAULTS as error:
                 call.fail_with(error)

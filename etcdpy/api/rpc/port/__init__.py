@@ -6,6 +6,7 @@ port                the registry of connections; limits on their number and memo
 connection          one connection: HTTP/2 or HTTP/1.1, reads and flushes
 http2_calls         gRPC over HTTP/2: calls, messages and trailers
 http2_requests      other HTTP requests over HTTP/2
+redirection         how a refused call gets to another member
 tls, tls_transport  the TLS context and the client's common name; handshakes and records
 scheme_detection    http:// and https:// on one address
 timer_wheel         the deadlines of RPCs

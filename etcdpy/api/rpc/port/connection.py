@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.overload_report import Reason
+from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
 from etcdpy.server.errors import Stopped
@@ -58,6 +59,7 @@ class Connection(asyncio.Protocol):
         "_closed_at",
         "_engine",
         "_first_bytes",
+        "_is_delayed",
         "_is_in_engine",
         "_is_over_budget",
         "_is_secure",
@@ -88,6 +90,8 @@ class Connection(asyncio.Protocol):
         self.transport: asyncio.Transport
         self._opened_at = port.loop.time()
         self._first_bytes = b""
+        self._is_delayed = False
+        """Whether the connection is known to be HTTP/2, but the server's preface is being held back."""
         self._engine: Engine | None = None
         self.grpc: GrpcConnection | None = None
         self._is_in_engine = False
@@ -109,7 +113,7 @@ class Connection(asyncio.Protocol):
         """Start serving a transport that is already registered with the port."""
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         if self._is_secure and transport.get_extra_info("ssl_object").selected_alpn_protocol() == "h2":
-            self._start_http2(b"")
+            self._accept_http2()
 
     def data_received(self, data: bytes) -> None:
         """Feed data to the engine, and flush its output now or at the end of this loop iteration."""
@@ -164,6 +168,8 @@ class Connection(asyncio.Protocol):
     def _detect_protocol(self, data: bytes) -> None:
         """Start HTTP/2 or hand over to HTTP/1.1, once enough bytes have arrived to tell them apart."""
         first = self._first_bytes = self._first_bytes + data
+        if self._is_delayed:
+            return
         if self._protocols is ServedProtocols.HTTP or not PREFACE.startswith(first[: len(PREFACE)]):
             if self._protocols is ServedProtocols.GRPC:
                 self.transport.abort()
@@ -174,11 +180,26 @@ class Connection(asyncio.Protocol):
             successor.connection_made(self.transport)
             successor.data_received(first)
         elif len(first) >= len(PREFACE):
-            self._first_bytes = b""
-            self._start_http2(first)
+            self._accept_http2()
 
-    def _start_http2(self, first: bytes) -> None:
+    def _accept_http2(self) -> None:
+        """Start HTTP/2, after a delay if this member sends its clients away (see `redirection`)."""
+        if self._port.router.sends_clients_away:
+            self._is_delayed = True
+            self.transport.pause_reading()
+            self._loop.call_later(PREFACE_DELAY_S, self._end_delay)
+        else:
+            self._start_http2()
+
+    def _end_delay(self) -> None:
+        self._is_delayed = False
+        if not self.transport.is_closing():
+            self.transport.resume_reading()
+            self._start_http2()
+
+    def _start_http2(self) -> None:
         port = self._port
+        first, self._first_bytes = self._first_bytes, b""
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         grpc = self.grpc = GrpcConnection(port, peer_name(self.transport), self.schedule_flush)
         grpc.transport = self.transport

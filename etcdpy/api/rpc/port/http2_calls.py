@@ -20,6 +20,7 @@ from etcdpy.api.rpc.grpc.errors import (
     REPLY_BYTES_MAX,
     Code,
     RpcError,
+    Unprocessed,
     reply_too_large,
     to_rpc_error,
 )
@@ -27,6 +28,7 @@ from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
 from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, percent_encode, read_route
 from etcdpy.api.rpc.grpc.router import Kind
 from etcdpy.api.rpc.port.http2_requests import Http2Request
+from etcdpy.api.rpc.port.redirection import redirect
 from etcdpy.net.http2 import ErrorCode, PreparedHeaders, prepare_headers
 from etcdpy.proto.wire.integers import read_u32
 from etcdpy.server.errors import TooManyRequests
@@ -694,8 +696,11 @@ class Http2Call(Call):
         self._count_failure(error.code)
         if error.code is Code.RESOURCE_EXHAUSTED and error.message in _REFUSALS:
             self._connection.port.report_refusal(self.client, error.message)
-        trailers = _failure(error.code, error.message, self._sent_headers)
-        self._connection.engine.sender.send_headers(self.stream_id, trailers, end_stream=True)
+        if isinstance(error, Unprocessed) and not self._sent_headers:
+            redirect(self, self.stream_id, error, self._connection.engine, self._connection.clock())
+        else:
+            trailers = _failure(error.code, error.message, self._sent_headers)
+            self._connection.engine.sender.send_headers(self.stream_id, trailers, end_stream=True)
         self._end()
         self._connection.schedule_flush()
 
