@@ -162,6 +162,38 @@ groups:
         The database of {{ $labels.instance }} is damaged, and has not been repaired.
         `etcdpyctl doctor` says why.
 
+  - alert: EtcdMembersDiffer
+    expr: etcdpy_db_disagreements > 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdmembersdiffer
+      description: >-
+        The keys of {{ $labels.instance }} differ from those of {{ $value }} of its peers.
+        `etcdpyctl doctor` names them.
+
+  - alert: EtcdMemberOutvoted
+    # A member that has found damage of its own is being repaired, or else causes EtcdDatabaseDamaged.
+    expr: etcdpy_db_outvoted > 0 unless etcdpy_db_damaged > 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdmemberoutvoted
+      description: >-
+        The majority contradicts {{ $labels.instance }}, so it serves no keys. You have to decide which data is right.
+
+  - alert: EtcdFlushStalled
+    expr: etcdpy_db_flush_stalled > 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdflushstalled
+      description: >-
+        A flush of the database of {{ $labels.instance }} hangs, so it refuses writes. Check its disk.
+
   - alert: EtcdDatabaseRepaired
     expr: etcdpy_db_recent_repairs > 0
     labels:

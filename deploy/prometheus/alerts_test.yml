@@ -32,6 +32,10 @@ tests:
   - {series: 'process_start_time_seconds{job="etcd", instance="a"}', values: -200000x60}
   - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="b"}', values: 0x60}
   - {series: 'process_start_time_seconds{job="etcd", instance="b"}', values: -300000x60}
+  # A difference that a repair has ended at once, and a flush that was late once.
+  - {series: 'etcdpy_db_disagreements{job="etcd", instance="a"}', values: 0x58 1 0}
+  - {series: 'etcdpy_db_outvoted{job="etcd", instance="a"}', values: 0x58 1 0}
+  - {series: 'etcdpy_db_flush_stalled{job="etcd", instance="a"}', values: 0x58 1 0}
   # Pruning has met an outage of the store.
   - {series: 'etcdpy_backup_pruning_failures{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_backup_damaged{job="etcd", instance="a"}', values: 0x60}
@@ -83,6 +87,12 @@ tests:
   - {series: 'etcdpy_backup_last_damage_timestamp_seconds{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_backup_protection_lost{job="etcd", instance="a", flag="backup-url"}', values: 1x60}
   - {series: 'etcdpy_db_damaged{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_db_disagreements{job="etcd", instance="b"}', values: 2x60}
+  # Only b needs a decision, because a has found damage.
+  - {series: 'etcdpy_db_outvoted{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_db_outvoted{job="etcd", instance="b"}', values: 1x60}
+  - {series: 'etcdpy_db_damaged{job="etcd", instance="b"}', values: 0x60}
+  - {series: 'etcdpy_db_flush_stalled{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_db_recent_repairs{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_scrub_last_pass_timestamp_seconds{job="etcd", instance="a"}', values: 0x60}
   - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="a"}', values: 86400x60}
@@ -107,8 +117,11 @@ tests:
     - {labels: '{alertname="EtcdDatabaseRepaired"}', value: 1}
     - {labels: '{alertname="EtcdEventLoopDelayed"}', value: 1}
     - {labels: '{alertname="EtcdFewFileDescriptors"}', value: 1}
+    - {labels: '{alertname="EtcdFlushStalled"}', value: 1}
     - {labels: '{alertname="EtcdLeaderChangesOften"}', value: 1}
     - {labels: '{alertname="EtcdMemberDown"}', value: 2}
+    - {labels: '{alertname="EtcdMemberOutvoted"}', value: 1}
+    - {labels: '{alertname="EtcdMembersDiffer"}', value: 1}
     - {labels: '{alertname="EtcdNoLeader"}', value: 1}
     - {labels: '{alertname="EtcdProposalsFail"}', value: 1}
     - {labels: '{alertname="EtcdQuorumLost"}', value: 1}

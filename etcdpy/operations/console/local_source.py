@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import grpc
 
-from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable
+from etcdpy.api.rpc.grpc.errors import to_rpc_error
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable, error_from_status
 from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.metrics import parse_metrics
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.client.rpcs import UnaryRpc
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
+    from etcdpy.server.proposals import Result
 
 T = TypeVar("T")
 Request = TypeVar("Request", bound="Message")
@@ -59,7 +61,9 @@ class LocalSource:
         return Contact(url=self.url, status=self._read(self._status))
 
     def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Run a Status or MemberList RPC on the local member. Raises EtcdError."""
+        """Run a Status, MemberList or Alarm RPC on the local member. Raises EtcdError."""
+        if isinstance(request, pb.AlarmRequest) and request.action == pb.AlarmRequest.GET:
+            return rpc.response.FromString(self._list_alarms(request))
         if not isinstance(request, pb.StatusRequest | pb.MemberListRequest):
             raise EtcdError("the console's report is visible to all users, so it omits checks that need root")
         if isinstance(request, pb.MemberListRequest) and request.linearizable:
@@ -97,12 +101,25 @@ class LocalSource:
     def _confirm_read(self) -> None:
         confirmed: Future[Exception | None] = Future()
         self._read(lambda: self._member.confirm_read(confirmed.set_result))
+        if (error := self._wait_for(confirmed)) is not None:
+            raise Unavailable(str(error), grpc.StatusCode.UNAVAILABLE)
+
+    def _list_alarms(self, request: pb.AlarmRequest) -> bytes:
+        """Propose the request, as the Maintenance service does, and return the encoded response."""
+        applied: Future[Result] = Future()
+        self._read(lambda: self._member.propose("alarm", request.SerializeToString(), applied.set_result))
+        result = self._wait_for(applied)
+        if result.error is not None:
+            status = to_rpc_error(result.error)
+            code = next(one for one in grpc.StatusCode if one.value[0] == status.code)
+            raise error_from_status(code, status.message)
+        return b"" if result.response is None else result.response.SerializeToString()
+
+    def _wait_for(self, future: Future[T]) -> T:
         try:
-            error = confirmed.result(self._timeout_s)
+            return future.result(self._timeout_s)
         except TimeoutError:
             raise DeadlineExceeded("", grpc.StatusCode.DEADLINE_EXCEEDED) from None
-        if error is not None:
-            raise Unavailable(str(error), grpc.StatusCode.UNAVAILABLE)
 
     def _read(self, read: Callable[[], T]) -> T:
         """Call a function on the event loop, and wait for its result."""

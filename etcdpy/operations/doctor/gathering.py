@@ -98,6 +98,8 @@ class _Examination:
             hashes, hash_problem = hash_if_cheap(present, is_allowed=self._access.hashes_only_if_cheap)
         else:
             hashes, hash_problem = hash_all(present), ""
+        # This comes last, because revisions can be compared only while the applied indexes stand still.
+        threads.map_at_once(Visit.try_write, present)
         members = threads.map_at_once(
             lambda one: self._member(one, peer_ports.result().get(one.ID, {}), hashes), listed
         ) or _responding_members(present, hashes)

@@ -107,16 +107,20 @@ def parse_metrics(text: str) -> Metrics:
             one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
         ),
         backup=backup if series[_UNARCHIVED_AGE] else None,
-        integrity=_integrity(value, labels_of("etcdpy_db_repair_obstacle_info").get("reason", "")),
+        integrity=_integrity(value, series),
     )
 
 
-def _integrity(value: Callable[[str], float], obstacle: str) -> Integrity:
+def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) -> Integrity:
+    disagreements, obstacles = series["etcdpy_db_disagreement"], series["etcdpy_db_repair_obstacle_info"]
     return Integrity(
         is_damaged=value("etcdpy_db_damaged") > 0,
         is_halted=value("etcdpy_db_halted") > 0,
         is_last_copy=value("etcdpy_db_last_copy") > 0,
-        obstacle=obstacle,
+        differing_peers=frozenset(int(one.get("peer", ""), 16) for one, differs in disagreements if differs),
+        is_outvoted=value("etcdpy_db_outvoted") > 0,
+        is_flush_stalled=value("etcdpy_db_flush_stalled") > 0,
+        obstacle=obstacles[0][0].get("reason", "") if obstacles else "",
         repairs=int(value("etcdpy_db_recent_repairs")),
         scrubbed_at=value("etcdpy_scrub_last_pass_timestamp_seconds"),
         scrub_findings=int(value("etcdpy_scrub_findings")),

@@ -72,9 +72,12 @@ class Volume:
 
 @dataclass(frozen=True, slots=True)
 class Integrity:
-    """What a member reports about damage in its database (see `server.repair`).
+    """What a member reports about the condition of its database (see `server.repair`).
 
     Attributes:
+        differing_peers: the members whose applied keys are known to differ from this member's.
+        is_outvoted: a majority of the voters agree with each other and contradict this member.
+        is_flush_stalled: a flush hangs and holds back writes.
         obstacle: why the damage is not being repaired, and what the operator can do.
         repairs: the number of repairs within the last day.
         scrubbed_at: when the scrubber's last pass ended, or 0 if none has.
@@ -83,11 +86,20 @@ class Integrity:
     is_damaged: bool = False
     is_halted: bool = False
     is_last_copy: bool = False
+    differing_peers: frozenset[int] = frozenset()
+    is_outvoted: bool = False
+    is_flush_stalled: bool = False
     obstacle: str = ""
     repairs: int = 0
     scrubbed_at: float = 0.0
     scrub_findings: int = 0
     scrub_period_s: float = 0.0
+
+    @property
+    def is_out_of_service(self) -> bool:
+        """Whether the member refuses all writes. It may still vote."""
+        is_aside = self.is_outvoted or (self.is_damaged and not self.is_last_copy)
+        return is_aside or self.is_halted or self.is_flush_stalled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,6 +193,19 @@ class PeerAnswer:
     is_empty: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class Write:
+    """The outcome of doctor's test write through one member.
+
+    Attributes:
+        error: why it has failed; empty if it was committed and applied.
+        is_stuck: it has failed because the cluster did not commit it, not because it was rejected.
+    """
+
+    error: str = ""
+    is_stuck: bool = False
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contact:
     """Everything that was observed at one client URL.
@@ -193,6 +218,7 @@ class Contact:
         is_steady: False if `view` changed between two examinations.
         applied_before, revision_before: the applied index and the revision before the linearizable read.
         read_s: the duration of the linearizable read; infinite if it failed, None if unknown.
+        write: None if no write was tried.
         metrics_problem: why there are no metrics.
         reports_no_leader: the member sent neither status nor metrics, but returned a "no leader" error.
         slowed: the clients that the member throttles most, if it names them.
@@ -208,6 +234,7 @@ class Contact:
     applied_before: int = 0
     revision_before: int = 0
     read_s: float | None = None
+    write: Write | None = None
     metrics: Metrics | None = None
     metrics_problem: str = ""
     reports_no_leader: bool = False
@@ -226,6 +253,20 @@ class Contact:
     def is_confirmed(self) -> bool:
         """Whether a linearizable read succeeded at this member."""
         return self.read_s is not None and self.read_s < math.inf
+
+    @property
+    def integrity(self) -> Integrity:
+        """The condition of the database. Without metrics, only a part of it is known from the status."""
+        if self.metrics is not None:
+            return self.metrics.integrity
+        return Integrity(
+            is_damaged=self.has_error("etcdserver: damaged database"),
+            is_flush_stalled=self.has_error("etcdserver: the database's flush has stalled"),
+        )
+
+    def has_error(self, start: str) -> bool:
+        """Return whether the status has an error that begins with a text."""
+        return self.status is not None and any(error.startswith(start) for error in self.status.errors)
 
     @property
     def view(self) -> RaftView:
@@ -292,6 +333,11 @@ class SeenMember:
     def metrics(self) -> Metrics | None:
         """The member's metrics, if it has sent them."""
         return None if self.contact is None else self.contact.metrics
+
+    @property
+    def integrity(self) -> Integrity:
+        """The condition of the member's database, as far as it has reported it."""
+        return Integrity() if self.contact is None else self.contact.integrity
 
     @property
     def backup(self) -> Backup | None:

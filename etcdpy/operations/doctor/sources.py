@@ -1,4 +1,4 @@
-"""Queries one member over the network. No request is written to the raft log, and each has a timeout."""
+"""Queries one member over the network. No request changes data, and each has a timeout."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Source(Protocol):
         """Request the status without a token. Return a contact with the status or the error."""
 
     def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Call Status, MemberList or HashKV. Raises EtcdError."""
+        """Call Status, MemberList, Alarm or HashKV. Raises EtcdError."""
 
     def is_auth_enabled(self) -> bool | None:
         """Return whether reading keys requires a login; None if unknown."""
@@ -142,7 +142,10 @@ class RemoteSource:
         timeout_s = self._access.hash_timeout_s if is_hash else self._timeout_s
         caller = self._caller.with_metadata(self._metadata(token))
         try:
-            return run_sync(caller.call(rpc, request, timeout=timeout_s))
+            # A member that has stepped aside would refuse a hash again and again until the timeout.
+            return run_sync(
+                caller.call(rpc, request, timeout=timeout_s, repeatable=False if is_hash else None)
+            )
         except OSError as error:  # an unusable TLS file
             raise EtcdError(str(error)) from error
         except ValueError:  # this error's message would contain the token
@@ -157,7 +160,7 @@ class RemoteSource:
         request = pb.RangeRequest(key=b"health", serializable=True, count_only=True)
         caller = self._caller.with_metadata(WITHOUT_CERTIFICATE_USER)
         try:
-            run_sync(caller.call(rpcs.RANGE, request, timeout=self._timeout_s))
+            run_sync(caller.call(rpcs.RANGE, request, timeout=self._timeout_s, repeatable=False))
         except EtcdError as error:
             return True if error.text in AUTH_ERRORS else None
         return False

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Cancelled, DeadlineExceeded, EtcdError, Unavailable
 from etcdpy.operations.doctor import threads
-from etcdpy.operations.doctor.observations import Hash
+from etcdpy.operations.doctor.observations import Hash, Write
 from etcdpy.operations.doctor.sources import AUTH_ERRORS
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.overload_pb2 import SlowedClientsRequest, SlowedClientsResponse
@@ -30,6 +30,7 @@ NO_RESPONSE: Final = "no response in time"
 # Databases up to this size are compared even without `--hash`. Hashing that much takes about a second.
 SMALL_DATABASE_BYTES: Final = 32_000_000
 USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
+_NOT_ACCEPTED: Final = ("raft proposal dropped", "etcdserver: too many requests")
 
 
 @dataclass(slots=True, eq=False)
@@ -102,6 +103,34 @@ class Visit:
             view = self.contact.view
             self.examine()
             self.contact = replace(self.contact, is_steady=self.contact.view == view)
+
+    def try_write(self) -> None:
+        """Send a test write, unless the member has failed a read or is known to refuse writes."""
+        status = self.contact.status
+        if status is None or not self.contact.is_confirmed or self.contact.integrity.is_out_of_service:
+            return
+        write = self._write()
+        if write.is_stuck:  # an election can lose a proposal in a healthy cluster
+            later = replace(self)  # the visit must keep the status that was taken right after its read
+            later.ask_status()
+            if later.contact.view.term != status.raftTerm:
+                write = self._write()
+        self.contact = replace(self.contact, write=write)
+
+    def _write(self) -> Write:
+        """List the alarms, which etcd and etcdpy do by committing an entry.
+
+        Any user may do that during any alarm. It creates no revision, and a backup uploads nothing for it.
+        The entry is small on purpose: where the network drops large packets, a large one would block all
+        later writes.
+        """
+        assert self.source is not None
+        try:
+            self.source.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.GET), self.token)
+        except EtcdError as error:
+            is_stuck = isinstance(error, DeadlineExceeded | Unavailable | Cancelled)
+            return Write(error_text(error), is_stuck or error.text in _NOT_ACCEPTED)
+        return Write()
 
     def measure_clock(self) -> None:
         """Measure the member's clock offset more precisely."""

@@ -13,6 +13,7 @@ from etcdpy.operations.doctor.rules import (
     backup,
     damage,
     data,
+    disagreement,
     identity,
     members,
     network,
@@ -21,8 +22,9 @@ from etcdpy.operations.doctor.rules import (
     settings,
     timing,
     volumes,
+    writes,
 )
-from etcdpy.operations.doctor.rules.quorum import MemberState, Quorum, find_quorum, state_of
+from etcdpy.operations.doctor.rules.quorum import MemberState, Quorum, are_writes_stuck, find_quorum, state_of
 
 if TYPE_CHECKING:
     from etcdpy.operations.doctor.observations import Observations, SeenMember
@@ -34,8 +36,11 @@ RULES: Final = (
     identity.check_leaders,
     identity.check_identities,
     damage.check_damage,
+    disagreement.check_outvoted,
+    writes.check_flushes,
     availability.check_quorum,
     data.check_alarms,
+    writes.check_writes,
     data.check_hashes,
     members.check_members,
     network.check_links,
@@ -61,6 +66,8 @@ RULES: Final = (
 _FAILING_TITLES: Final = {
     "no-quorum": "The cluster has no quorum",
     "no-leader": "The cluster has no leader",
+    "no-writes": "The cluster commits no writes",
+    "flush-stalled": "The cluster accepts no writes",
     "different-clusters": "The endpoints belong to different clusters",
     "different-histories": "The members have the data of different clusters",
     "split-cluster": "The cluster is split",
@@ -71,6 +78,7 @@ _FAILING_TITLES: Final = {
     "alarm-corrupt": "The cluster has an alarm",
     "damaged-database": "A database is damaged, and no healthy member is reachable",
     "different-data": "The members have different data",
+    "outvoted-member": "The members have different data",
     "certificate-expired": "A certificate has expired",
 }
 
@@ -97,7 +105,10 @@ def judge(seen: Observations) -> Report:
 
 def _working_endpoints(seen: Observations) -> tuple[str, ...]:
     working = {
-        one.id for one in seen.members if not one.is_learner and state_of(one, seen) is MemberState.WORKS
+        one.id
+        for one in seen.members
+        if not (one.is_learner or one.integrity.is_out_of_service)
+        and state_of(one, seen) is MemberState.WORKS
     }
     own = [one for one in seen.endpoints if one.status and one.status.header.cluster_id == seen.cluster_id]
     urls = [one.url for one in own if one.member_id in working]
@@ -120,8 +131,13 @@ def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
         return ""
     if quorum.voters == 1:
         sentences = ["It has one voting member."]
+    elif are_writes_stuck(seen):
+        sentences = [f"{quorum.working} of {quorum.voters} voting members run."]
     else:
-        sentences = [f"{quorum.working} of {quorum.voters} voting members work."]
+        sentences = [f"{quorum.working - quorum.out_of_service} of {quorum.voters} voting members work."]
+        if quorum.out_of_service:
+            ending = "s" if quorum.out_of_service == 1 else ""
+            sentences.append(f"{quorum.out_of_service} more only vote{ending}.")
     if quorum.survives:
         ending = "s" if quorum.survives == 1 else ""
         sentences.append(f"It keeps working if {quorum.survives} more fail{ending}.")

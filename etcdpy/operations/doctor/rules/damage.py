@@ -21,9 +21,15 @@ _HARDWARE: Final = "Check its disk and its memory."
 def check_damage(seen: Observations) -> Iterator[Finding]:
     """Report databases that are damaged, were repaired within a day, or have not been checked for long."""
     for member in seen.members:
-        if (metrics := member.metrics) is None:
+        metrics, integrity = member.metrics, member.integrity
+        if integrity.is_outvoted:  # its finding includes the damage
             continue
-        integrity = metrics.integrity
+        if metrics is None:
+            if integrity.is_damaged:
+                text = f"The database of {member.label} is damaged."
+                remedy = f"Its log says whether it is being repaired. {_HARDWARE}"
+                yield Finding(Severity.WARNING, "damaged-database", text, remedy, (member.id,))
+            continue
         if integrity.is_damaged:
             yield _damaged(member, integrity)
         elif integrity.repairs:
@@ -49,8 +55,8 @@ def describe_scrubs(seen: Observations) -> Iterator[str]:
 
 
 def is_halted(member: SeenMember) -> bool:
-    """Return whether a member applies no entries because of damage. Its linearizable reads then fail."""
-    return member.metrics is not None and member.metrics.integrity.is_halted
+    """Return whether damage or a stalled flush stops a member's entries. Its linearizable reads then fail."""
+    return member.integrity.is_halted or member.integrity.is_flush_stalled
 
 
 def _damaged(member: SeenMember, integrity: Integrity) -> Finding:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.observations import Hash
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
+from etcdpy.operations.doctor.rules.disagreement import CHOOSE_AND_REPLACE, reported_differences
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.operations.doctor.rules.timing import DAY_S
@@ -22,11 +23,6 @@ if TYPE_CHECKING:
 
 # The whitespace in etcd's alarm messages varies.
 _ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")
-_REPLACE: Final = (
-    "Save a snapshot of each member, and find out which data is right: the majority may be wrong, and the "
-    "member with the higher revision has the writes. Move the leadership to a correct member. Then, one at a "
-    "time, stop each wrong one, move its data directory away, and start it with --join."
-)
 # Free pages and history are reported once they reach these sizes, or a tenth of the quota if that is less.
 FREE_BYTES_MIN: Final = 32 << 20
 HISTORY_BYTES_MIN: Final = 64 << 20
@@ -47,7 +43,9 @@ def check_alarms(seen: Observations) -> Iterator[Finding]:
             remedy = "Free space as `etcdpyctl usage` advises, then: etcdpyctl alarm disarm"
         else:
             text = f"{label} has different data from the rest (alarm CORRUPT). The cluster refuses to write."
-            remedy = f"{_REPLACE} Only when `doctor --hash` finds no difference: etcdpyctl alarm disarm"
+            remedy = (
+                f"{CHOOSE_AND_REPLACE} Only when `doctor --hash` finds no difference: etcdpyctl alarm disarm"
+            )
         yield Finding(Severity.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
 
 
@@ -55,8 +53,8 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report members whose keys differ. With `--hash`, also report hashes that could not be fetched."""
     if seen.hash_problem:
         yield Unchecked("whether the members have the same keys", seen.hash_problem)
-    # Skip stray and rejected members. They have their own findings, whose remedies preserve their writes.
-    refused = refused_members(seen)
+    # Stray, rejected and outvoted members have their own findings, whose remedies preserve their writes.
+    refused = refused_members(seen) | {one.id for one in seen.members if one.integrity.is_outvoted}
     members = [
         one for one in seen.members if one.id not in refused and state_of(one, seen) is not MemberState.STRAY
     ]
@@ -78,7 +76,7 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
         for (revision, _), by_value in groups.items()
         if len(by_value) > 1
     ]
-    yield from differences or _compare_revisions(members)
+    yield from differences or list(_compare_revisions(members)) or reported_differences(seen)
 
 
 def _compare_revisions(members: list[SeenMember]) -> Iterator[Finding]:
@@ -100,7 +98,7 @@ def _different_data(text: str, by_value: Mapping[int, list[SeenMember]]) -> Find
     names = " against ".join(", ".join(member.label for member in side) for side in sides)
     has_majority = len(sides[0]) > len(sides[1])
     suspects = tuple(member.id for side in sides[has_majority:] for member in side)
-    return Finding(Severity.FAILING, "different-data", f"{text}: {names}.", _REPLACE, suspects)
+    return Finding(Severity.FAILING, "different-data", f"{text}: {names}.", CHOOSE_AND_REPLACE, suspects)
 
 
 def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:

@@ -39,7 +39,7 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
     for member in seen.members:
         state, contact = state_of(member, seen), member.contact
         if member.id in refused or state is MemberState.STRAY or is_halted(member):
-            continue  # the rules in `identity` or `damage` report this member
+            continue  # the rules in `identity`, `damage` or `writes` report this member
         if state is MemberState.WAITING:
             yield _waiting(member, seen)
         elif contact is None:

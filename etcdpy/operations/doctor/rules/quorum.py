@@ -47,6 +47,7 @@ class Quorum:
     """The state of the voting members.
 
     Attributes:
+        out_of_service: how many of the `working` voters only vote, and refuse the writes of clients.
         is_confirmed: whether a linearizable read succeeded; None if no member could attempt one.
         spare: working voters minus the majority, so negative without a quorum; None without a member list.
         survives: how many more voters may fail, in any combination; None if unknown or if writes already
@@ -56,6 +57,7 @@ class Quorum:
     is_confirmed: bool | None
     voters: int
     working: int
+    out_of_service: int
     spare: int | None
     leader_id: int
     survives: int | None
@@ -66,9 +68,15 @@ def find_quorum(seen: Observations) -> Quorum:
     is_confirmed = _is_confirmed(seen)
     voters = [member for member in seen.members if not member.is_learner]
     working = sum(state_of(one, seen) in _WORKING for one in voters)
+    out_of_service = sum(
+        one.integrity.is_out_of_service and state_of(one, seen) in _WORKING for one in voters
+    )
     majority = len(voters) // 2 + 1
     if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
-        working = max(working, majority)
+        unseen = max(majority - working, 0)
+        working += unseen
+        # A halted member can be a part of that majority although its own read fails.
+        out_of_service += min(unseen, sum(one.integrity.is_out_of_service for one in voters) - out_of_service)
     own = [one for one in seen.members if state_of(one, seen) is not MemberState.STRAY]
     statuses = [one.status for one in own if one.status is not None and one.status.leader]
     leader_id = max(statuses, key=lambda one: one.raftTerm).leader if statuses and is_confirmed else 0
@@ -79,10 +87,17 @@ def find_quorum(seen: Observations) -> Quorum:
         and spare is not None
         and len(find_sides(seen)) < 2
         and not any(map(_refuses_writes, own))
+        and not are_writes_stuck(seen)
     ):
         able = [one for one in voters if _can_stand_in(one, leader_id, seen)]
         survives = failures_survived(able, list(filter(has_full_volume, voters)), leader_id, majority)
-    return Quorum(is_confirmed, len(voters), working, spare, leader_id, survives)
+    return Quorum(is_confirmed, len(voters), working, out_of_service, spare, leader_id, survives)
+
+
+def are_writes_stuck(seen: Observations) -> bool:
+    """Return whether no test write has committed, and some have failed although they were not rejected."""
+    writes = [one.contact.write for one in seen.members if one.contact and one.contact.write]
+    return any(write.is_stuck for write in writes) and all(write.error for write in writes)
 
 
 def _refuses_writes(member: SeenMember) -> bool:
@@ -95,7 +110,11 @@ def _refuses_writes(member: SeenMember) -> bool:
 def _can_stand_in(member: SeenMember, leader_id: int, seen: Observations) -> bool:
     """Return whether a voter can be part of a quorum, as far as its connections allow."""
     state = state_of(member, seen)
-    if has_full_volume(member) or state not in (*_WORKING, MemberState.CUT_OFF):
+    if (
+        has_full_volume(member)
+        or member.integrity.is_flush_stalled
+        or state not in (*_WORKING, MemberState.CUT_OFF)
+    ):
         return False
     if state is MemberState.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
         # The read would also fail under a new leader, unless a broken link to this leader is the cause.
