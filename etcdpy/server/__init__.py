@@ -10,6 +10,7 @@
     damage_guard                what clients get from a member whose database is damaged
     history, origin, stored_id  tell clusters apart that were bootstrapped or restored with the same flags
     scheduler                   runs long work in short steps
+    agreement/                  compares the keys with those of the other members
     apply/                      applies one entry to the state
     background/                 periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks
     disk/                       writes the Raft log

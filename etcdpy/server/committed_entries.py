@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.raft.messages import Entry
+    from etcdpy.server.agreement.trail import Trail
     from etcdpy.server.background.tasks import BackgroundTasks
     from etcdpy.server.member import Member
     from etcdpy.storage.backend import BackendError
@@ -54,7 +55,9 @@ class CommittedEntries:
     Attributes:
         waiting: the queued entries.
         rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
-        queued_bytes: the size of the entries added during the running flush. The Raft loop resets it.
+        queued_bytes: the size of the entries added during the running flush, or since the member has stopped
+            applying them. The Raft loop resets it.
+        awaits_flush: whether the first entry is large, and waits for a flush.
     """
 
     def __init__(
@@ -73,11 +76,12 @@ class CommittedEntries:
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
         self.queued_bytes = 0
-        self._awaits_flush = False
+        self.awaits_flush = False
         self._may_derive_history = True  # cached, so that later batches skip a lookup in uncompiled code
         # The backend already contains the entries up to this index. Replaying them after a restart only
         # advances the applied index.
         self._covered_index = member.state.backend.consistent_index
+        self._trail: Trail = background.comparison.trail
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Queue committed entries and apply as many as the row budget allows."""
@@ -99,8 +103,9 @@ class CommittedEntries:
 
     def cover(self, index: int) -> None:
         """Continue with a new database, which already contains the entries up to `index`."""
-        self._awaits_flush = False
+        self.awaits_flush = False
         self._covered_index = index
+        self._trail = self._background.comparison.begin_epoch()
         self.resume()
 
     def resume(self) -> None:
@@ -127,16 +132,19 @@ class CommittedEntries:
     def _apply_some(self) -> bool:
         """Apply entries until the row budget is used up. Return whether more can be applied right away."""
         member, waiting = self._member, self.waiting
-        if self._awaits_flush or member.state.lessor.is_loading:
+        if self.awaits_flush or member.state.lessor.is_loading:
             return False
         if not member.state.damage.applies_entries:
             return False
         started_at, first_index, wait = member.clock(), member.applied_index, DiskWait()
+        trail = self._trail
         try:
             while waiting and self.rows_left > 0 and self._apply(waiting[0]):
                 entry = waiting.popleft()
                 member.applied_index = entry.index
                 member.applied_term = entry.term
+                if entry.index > trail.applied:
+                    trail.add()
                 if wait.is_long():
                     self.rows_left = 0
         except Exception as error:
@@ -152,7 +160,7 @@ class CommittedEntries:
         if member.state.hub.pending_revisions:
             self._background.watch_delivery.deliver()
         self._record(started_at, member.applied_index - first_index)
-        return bool(waiting) and not self._awaits_flush
+        return bool(waiting) and not self.awaits_flush
 
     def _skip_to_configuration(self) -> None:
         """Let a halted member campaign, which Raft forbids while a configuration change is unapplied.
@@ -231,10 +239,10 @@ class CommittedEntries:
         def flushed(error: BackendError | None) -> None:
             # On error, the member is exiting or a snapshot has replaced the backend.
             if error is None and member.state.backend is backend:
-                self._awaits_flush = False
+                self.awaits_flush = False
                 self._job.wake()
 
-        self._awaits_flush = True
+        self.awaits_flush = True
         if member.applied_index > self._covered_index:
             backend.set_consistent(member.applied_index, member.applied_term)
         backend.flush_before_staging(flushed)

@@ -160,6 +160,7 @@ class Damage:
         has_file: False for the empty database of a member that cannot open its own, or has given it up.
         opponents: the members whose data is known to differ (see `server.agreement`).
         is_outvoted: whether a majority is among them. It stays true while damage decides the phase.
+        is_disputed: whether it is open, or decided against this member, whose data is right.
     """
 
     def __init__(self) -> None:
@@ -169,6 +170,7 @@ class Damage:
         self.has_file = True
         self.opponents: list[int] = []
         self.is_outvoted = False
+        self.is_disputed = False
 
     @property
     def is_found(self) -> bool:
@@ -204,10 +206,12 @@ class Damage:
     def health(self) -> Health:
         if self.is_halted:
             return Health.HALTED
-        if self.is_outvoted:
+        if self.is_outvoted and self.is_disputed:
             return Health.OUTVOTED
         if self.is_stalled:
             return Health.STALLED
+        if self.is_disputed:
+            return Health.DISPUTED
         return Health.DAMAGED if self.is_found else Health.HEALTHY
 
     def move(self, cause: Cause) -> None:

@@ -1,14 +1,15 @@
-"""Decides what the clients of a member with a damaged database get (see `server.repair`).
+"""Decides what the clients of a member get whose database is not healthy (see `server.damage`).
 
     the member is    requests that need its data
     ---------------  --------------------------------------------------------------------------
-    aside            fail with `Damaged`, so that clients use another member
+    read-only        are served, but writes fail with `FlushStalled`
+    aside            fail with `Damaged` or `Outvoted`, so that clients use another member
     the last copy    are served, but fail with `DataLoss` if they need a damaged record or key
       and halted     all fail with `DataLoss`
 
 An entry whose outcome depends on a damaged record halts the member. Nothing can repair the last copy, so it
 reads such records before it proposes a write. Once damage is known, it also looks up the write's keys in the
-index, which may have unreadable pages.
+index, which may have unreadable pages. A single member always checks the index entries that a write compares.
 """
 
 from __future__ import annotations
@@ -18,9 +19,12 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.wire.key_values import key_of
-from etcdpy.server.errors import Damaged, DataLoss, UnreadableResponse
+from etcdpy.proto.wire.kv_requests import ranges_read
+from etcdpy.server.damage import Phase
+from etcdpy.server.errors import Damaged, DataLoss, FlushStalled, Outvoted, UnreadableResponse
+from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.index_scan import range_bound
-from etcdpy.state.mvcc.key_index import entry_at
+from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
 from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket, DamagedRecord
 from etcdpy.storage.backend.disk_wait import DiskWait
@@ -28,12 +32,14 @@ from etcdpy.storage.backend.disk_wait import DiskWait
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from etcdpy.proto.wire.kv_requests import KeyRange
+    from etcdpy.proto.wire.kv_requests import KeyRange, Operation
     from etcdpy.server.member import Member
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import Backend
 
     Checked = Callable[[Exception | None], None]
+
+HALTED = "the database is damaged, and the member has halted; `etcdpyutl salvage` recovers a last copy"
 
 
 class Guard:
@@ -45,13 +51,23 @@ class Guard:
         return None
 
     @property
+    def write_refusal(self) -> Exception | None:
+        """The error for writes while reads are served, or None."""
+        return None
+
+    @property
     def is_halted(self) -> bool:
         """Whether the member applies no entries, so that nothing may wait for one."""
         return False
 
     @property
+    def is_stalled(self) -> bool:
+        """Whether a flush hangs, so that no proposal of this member gets into the log."""
+        return False
+
+    @property
     def checks_writes(self) -> bool:
-        """Whether `check_write` must pass before a write is proposed."""
+        """Whether `check_request` must pass before a write is proposed."""
         return False
 
     def explain(self, error: Exception, *, names_key: bool = True) -> Exception:
@@ -65,6 +81,10 @@ class Guard:
 
     def check_keys(self, ranges: Iterable[KeyRange], revision: int = 0) -> None:
         """Raise the `refusal`, or DataLoss if a range has a key whose index entry is known to be damaged."""
+
+    def check_request(self, request: Operation, is_permitted: Callable[[], bool], done: Checked) -> None:
+        """Check that a put, delete or Txn can be applied. Raise, or call `done` with the error or None."""
+        done(None)
 
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         """Read what a write needs in steps. Call `done` with the error or None.
@@ -92,12 +112,20 @@ class DamageGuard(Guard):
     def refusal(self) -> Exception | None:
         damage = self._member.state.damage
         if damage.is_aside:
-            return Damaged()
-        return DataLoss("the database is damaged, and the member has halted") if damage.is_halted else None
+            return Damaged() if damage.is_found else Outvoted()
+        return DataLoss(HALTED) if damage.is_halted else None
+
+    @property
+    def write_refusal(self) -> Exception | None:
+        return FlushStalled() if self._member.state.damage.phase is Phase.READ_ONLY else None
 
     @property
     def is_halted(self) -> bool:
         return self._member.state.damage.is_halted
+
+    @property
+    def is_stalled(self) -> bool:
+        return self._member.state.damage.is_stalled
 
     @property
     def checks_writes(self) -> bool:
@@ -147,6 +175,20 @@ class DamageGuard(Guard):
             for key, entry in current.items()
             if entry == self._entries[key] or 0 < revision < main_of(entry or b"")
         ]
+
+    def check_request(self, request: Operation, is_permitted: Callable[[], bool], done: Checked) -> None:
+        member, damage = self._member, self._member.state.damage
+        values, others, written = ranges_read(request)
+        for key, range_end in others:
+            if key and not range_end and member.state.store.has_bad_entry(key):
+                member.note_damage(Finding(BAD_ENTRY, key))
+        # A request without permission reads nothing when it is applied, and must learn nothing here.
+        if not ((values or damage.is_found) and is_permitted()):
+            done(None)
+            return
+        if damage.is_found:
+            self.check_keys(values + others)
+        self.check_write(values, others + written, done)
 
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state

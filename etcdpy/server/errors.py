@@ -79,6 +79,14 @@ class Damaged(ServerError):
     """This member's database is damaged, and clients should use another member. etcd has no such error."""
 
 
+class Outvoted(Damaged):
+    """A majority has other data than this member, and clients should use another member."""
+
+
+class FlushStalled(ServerError):
+    """A flush of this member's database hangs, and writes should go to another member."""
+
+
 class DataLoss(ServerError):
     """The request needs damaged data, and no healthy member is reachable. The message says which data."""
 
@@ -200,5 +208,6 @@ class UnreadableEntry(Exception):
     def __init__(self, index: int, term: int, reason: Exception) -> None:
         super().__init__(
             f"cannot read the entry with index {index} and term {term}: {reason}. Start a release of etcdpy "
-            "that supports this request, or remove this member and add it again with an empty data directory"
+            "that supports this request. Otherwise remove this member and add it again with an empty data "
+            "directory, or, if it is the only one, run `etcdpyutl salvage`"
         )

@@ -23,19 +23,24 @@ HELD_BYTES_MAX: Final = 64 << 20
 
 
 class ForwardedProposals:
-    """Buffers PROP messages until Raft accepts proposals again, for at most `held_s_max` seconds."""
+    """Buffers PROP messages until Raft accepts proposals again, for at most `held_s_max` seconds.
+
+    Attributes:
+        is_blocked: whether messages wait although Raft would accept them, because memory is used up.
+    """
 
     def __init__(self, node: RawNode, clock: Callable[[], float], held_s_max: float) -> None:
         self._node = node
         self._clock = clock
         self._held_s_max = held_s_max
         self._bytes = 0
+        self.is_blocked = False
         # (arrival time, message) pairs.
         self.held: deque[tuple[float, Message]] = deque()
 
     def step(self, message: Message) -> None:
         """Pass a PROP message to Raft, or buffer it if Raft is not accepting proposals."""
-        if not self.held and self._node.takes_proposals:
+        if not self.held and self._node.takes_proposals and not self.is_blocked:
             self._node.step(message)
         elif self._bytes <= HELD_BYTES_MAX:
             self.held.append((self._clock(), message))
@@ -44,7 +49,7 @@ class ForwardedProposals:
     def release(self) -> None:
         """Pass the buffered messages to Raft if it accepts proposals again."""
         self.expire()
-        while self.held and self._node.takes_proposals:
+        while self.held and self._node.takes_proposals and not self.is_blocked:
             self._node.step(self._pop())
 
     def expire(self) -> None:

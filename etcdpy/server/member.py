@@ -344,6 +344,8 @@ class Member:
         """Update this member's cached voter and learner status after Raft's configuration has changed."""
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
+        # A wrong index entry halts the member in the middle of an entry, which only a peer can repair.
+        self.state.store.checks_compares = len(self.state.membership) > 1
 
     # Failures and shutdown.
 

@@ -114,7 +114,7 @@ class MemberApi:
 
     @property
     def is_damaged(self) -> bool:
-        return self.state.damage.is_found
+        return not self.state.damage.is_healthy
 
     @property
     def refusal(self) -> str:

@@ -49,3 +49,11 @@ def quota_exceeded(log: Logger, quota_bytes: int) -> None:
 def found_damage(log: Logger, finding: Finding) -> None:
     key = {} if finding.key is None else {"key": finding.key.decode(errors="backslashreplace")}
     log.error("found damage in the database", reason=finding.reason, **key)
+
+
+def flush_stalled(log: Logger) -> None:
+    log.error("a flush of the database has stalled and holds back writes; check the disk")
+
+
+def flush_resumed(log: Logger) -> None:
+    log.info("the stalled flush of the database has ended")

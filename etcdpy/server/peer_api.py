@@ -32,6 +32,7 @@ from etcdpy.state.mvcc import Compacted, FutureRevision
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.server.comparison_messages import Question
     from etcdpy.server.origin import Lineage
     from etcdpy.server.proposals import Response, Result
     from etcdpy.server.runtime import Runtime
@@ -108,12 +109,18 @@ class PeerApi:
             self.history.offer(message.snapshot.index, lineage)
             self.step(message)
 
+    def not_stored(self, message: RaftMessage, error: Exception) -> None:
+        """Report why the database of a snapshot message could not be stored."""
+        if message.context == REPAIR_CONTEXT and self.wants_snapshot(message):
+            self._runtime.background.repair.not_stored(error)
+
     def wants_snapshot(self, message: RaftMessage) -> bool:
         """Whether the database of a snapshot message should be stored."""
         repair = self._runtime.background.repair
         return (
             message.to == self.member_id
             and not self.is_removed(message.from_)
+            and not self.member.state.damage.is_stalled  # closing the old file would wait for its flush
             and (message.context != REPAIR_CONTEXT or (repair.is_pulling and repair.received is None))
         )
 
@@ -121,6 +128,15 @@ class PeerApi:
         """Handle GET /etcdpy/damage, from a member that needs the entries up to `index`."""
         health = self.member.state.damage.health
         return Health.BEHIND if health is Health.HEALTHY and self.member.applied_index < index else health
+
+    def compare(self, question: Question, done: Respond) -> None:
+        """Handle POST /etcdpy/compare. Call `done(status, body)`."""
+        member = self.member
+        if member.is_stopped or question.report.member_id not in member.state.membership:
+            done(409, b"not a member")  # a removed member may have formed a cluster of its own
+            return
+        comparison = self._runtime.background.comparison
+        member.run(lambda: comparison.answer(question, lambda answer: done(200, answer.encode())))
 
     def send_database(self, member_id: int, index: int, send: Callable[[RaftMessage], None]) -> bool:
         """Handle POST /etcdpy/repair. Return whether a database is being sent to that member.

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
 
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.raft.messages import Message
+    from etcdpy.server.comparison_messages import Answer, Question
     from etcdpy.server.damage import Health
     from etcdpy.server.proposals import Done
     from etcdpy.server.space_report import SpaceReport
@@ -63,8 +64,16 @@ class PeerRequests(Protocol):
     def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
         """Call `done` with each peer's version, or None for a peer that did not respond."""
 
-    def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
-        """Call `done` with each peer's HashKV at a revision, or None for a peer that did not respond."""
+    def fetch_hashes(
+        self,
+        revision: int,
+        done: Callable[[Mapping[int, PeerHash | None]], None],
+        member_ids: Collection[int] | None = None,
+    ) -> None:
+        """Call `done` with the HashKV of all or some peers at a revision, or None for one that gave none."""
+
+    def compare(self, member_id: int, question: Question, done: Callable[[Answer | None], None]) -> None:
+        """Call `done` with a peer's answer, or with None if it did not respond."""
 
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool

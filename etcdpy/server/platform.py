@@ -121,6 +121,12 @@ class Databases(Protocol):
     def drop_damaged(self) -> None:
         """Remove the database that `keep_damaged` has kept, if any."""
 
+    def keep_differing(self, index: int) -> None:
+        """Keep the database for good, under a name with the index of the snapshot that will replace it."""
+
+    def give_up(self, backend: Backend) -> None:
+        """Delete the file of a halted backend, which has no rows afterwards. Raises OSError, BackendError."""
+
     def install(self, index: int) -> None:
         """Replace the database with the one received in the snapshot at `index`. It must be closed first.
 

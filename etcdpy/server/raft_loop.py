@@ -17,6 +17,7 @@ from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server import member_log
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login
 from etcdpy.server.committed_entries import CommittedEntries
+from etcdpy.server.damage import Cause
 from etcdpy.server.errors import LeaderChanged
 from etcdpy.server.forwarded_proposals import ForwardedProposals
 from etcdpy.server.leader_monitor import LeaderMonitor
@@ -45,8 +46,11 @@ OVERLOAD_OPERATIONS: Final = 400_000
 # them again, so both would grow for as long as a flush stalls.
 OVERLOAD_BYTES: Final = 24 << 20
 # A follower drops incoming appends at this higher limit, because the leader has to send them again. A leader
-# accepts all forwarded writes, or its stalled flush would stop the writes of the healthy members too.
+# that has stalled or halted holds back forwarded writes there, until another member leads.
 OVERLOAD_BYTES_OF_FOLLOWER: Final = 128 << 20
+# A flush has stalled when it has held back writes for this many election timeouts. One is enough at the
+# higher limit.
+STALL_TIMEOUTS: Final = 3
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -91,6 +95,7 @@ class RaftLoop:
         self._late_s = LATE_HEARTBEATS * tick_s
         self._is_overloaded = False  # whether backend flushes are so far behind that new writes must wait
         self._flushed_batches = 0  # the backend's count at the last tick
+        self._held_ticks = 0  # for how long the running flush has held back writes
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
         self._held_messages: Sequence[Message] = ()
@@ -144,17 +149,32 @@ class RaftLoop:
         member.wakeup.wake()
 
     def _check_flush(self) -> None:
-        """Decide whether new writes must wait for the running flush."""
-        backend = self._member.state.backend
+        """Decide whether new writes must wait for the running flush, and whether it has stalled."""
+        state, committed = self._member.state, self.committed
+        backend = state.backend
         # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
         # the alarm must get through.
         has_room = backend.lack_of_room is None
-        if not (has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches):
-            self.committed.queued_bytes = 0
+        is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
+        if not is_same_flush and state.damage.applies_entries:
+            committed.queued_bytes = 0
         self._flushed_batches = backend.flushed_batches
         self._is_overloaded = has_room and (
-            backend.open_operations > OVERLOAD_OPERATIONS or self.committed.queued_bytes > OVERLOAD_BYTES
+            backend.open_operations > OVERLOAD_OPERATIONS or committed.queued_bytes > OVERLOAD_BYTES
         )
+        is_holding = is_same_flush and (self._is_overloaded or committed.awaits_flush)
+        self._held_ticks = self._held_ticks + 1 if is_holding else 0
+        self._check_stall(committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER)
+
+    def _check_stall(self, is_full: bool) -> None:
+        member, damage = self._member, self._member.state.damage
+        if self._held_ticks >= (1 if is_full else STALL_TIMEOUTS) * member.config.election_ticks:
+            if damage.maybe_move(Cause.STALL):
+                member_log.flush_stalled(member.log)
+        elif damage.is_stalled:
+            damage.move(Cause.FLUSHED)
+            member_log.flush_resumed(member.log)
+        self._forwarded.is_blocked = is_full and member.is_leader and not damage.is_healthy
 
     def _count_late_heartbeats(self, now: float) -> None:
         """Count heartbeats that were late because the process was paused or busy."""

@@ -153,10 +153,13 @@ class Runtime:
         self.snapshots.state_replaced()
         old.backend.abandon()
         if old.damage.is_found:
-            databases.keep_damaged()
             # The skipped entries may have changed passwords. `AuthStore` enables the tokens again.
             self._platform.tokens.disable()
         try:
+            if self.background.comparison.standing.is_in_doubt:
+                databases.keep_differing(snapshot.index)
+            elif old.damage.is_found:
+                databases.keep_damaged()
             databases.install(snapshot.index)
             with explained(old.backend.path):
                 backend = databases.open(old.backend.metrics)

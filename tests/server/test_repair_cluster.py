@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
@@ -45,9 +46,6 @@ class Cluster(ThreeMembers):
             self.put(leader, key, b"1")
         self.run_for(0.5)
         self.roles = [leader, *self.others(leader)]
-
-    def tick(self, process: Process) -> None:
-        process.run_pending(process.raft_loop.tick)  # a repair needs the event loop
 
     def put(self, process: Process, key: bytes, value: bytes) -> None:
         self.propose(process, "put", pb.PutRequest(key=key, value=value))
@@ -254,6 +252,79 @@ def test_without_auto_maintenance_a_member_steps_aside_and_keeps_acknowledging()
     assert damaged.machine.database is database
 
 
+def test_a_halted_member_fails_its_waiting_requests_at_once() -> None:
+    cluster = Cluster(auto_maintenance=False)
+    follower, results = cluster.roles[1], []
+    follower.propose("put", pb.PutRequest(key=b"a"), results.append)
+    follower.member.confirm_read(results.append)
+    halt(follower)
+    cluster.run_for(0.2)
+    assert [type(getattr(one, "error", one)) for one in results] == [Damaged, Damaged]
+
+
+def refuse_databases(process: Process, error: OSError, *, is_refusing: Any = lambda: True) -> Any:
+    """Make a member fail to store the databases that it receives."""
+    receive = process.peer_api.receive_snapshot
+
+    async def refusing(*arguments: Any) -> None:
+        if is_refusing():
+            raise error
+        await receive(*arguments)
+
+    return patch.object(process.peer_api, "receive_snapshot", side_effect=refusing)
+
+
+NO_ROOM = OSError(errno.ENOSPC, "no room for the snapshot")
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_a_file_that_leaves_no_room_goes_first_only_if_a_healthy_quorum_agrees(has_quorum: bool) -> None:
+    cluster = Cluster()
+    cluster.run_for(3)
+    _, follower, other = cluster.roles
+    database = follower.machine.database
+    if not has_quorum:
+        cluster.disconnect(other, *cluster.others(other))
+    set_free(follower, database.live_bytes)
+    with refuse_databases(
+        follower, NO_ROOM, is_refusing=lambda: follower.machine.database is database
+    ) as got:
+        damage_record(follower, b"a")
+        if has_quorum:
+            cluster.await_repair()
+            return
+        cluster.run_for(30)
+        assert "a second copy of the database does not fit" in obstacle(follower)
+        assert (got.call_count, follower.machine.database) == (1, database)
+    set_free(follower, 500 * MB)
+    cluster.await_repair()
+
+
+def test_a_file_stays_if_its_replacement_would_not_fit_either() -> None:
+    cluster = Cluster()
+    cluster.run_for(3)
+    follower = cluster.roles[1]
+    database = follower.machine.database
+    set_free(follower, 0)
+    with refuse_databases(follower, NO_ROOM):
+        damage_record(follower, b"a")
+        cluster.run_for(10)
+    assert "does not fit" in obstacle(follower)
+    assert follower.machine.database is database
+
+
+def test_transfers_that_keep_failing_are_reported_and_become_rare() -> None:
+    cluster = Cluster()
+    follower = cluster.roles[1]
+    with refuse_databases(follower, OSError(errno.EIO, "Input/output error")) as got:
+        damage_record(follower, b"a")
+        cluster.run_for(60)
+        assert "Input/output error" in obstacle(follower)
+        assert got.call_count < 12
+    cluster.await_repair()
+    assert not obstacle(follower)
+
+
 def test_a_repair_adopts_the_configuration_changes_since_the_halt() -> None:
     cluster = Cluster()
     leader, damaged, removed = cluster.roles
@@ -372,6 +443,7 @@ def test_damaged_members_that_have_restarted_send_their_log_to_the_healthy_one()
     lag(cluster, healthy)
     first, second = cluster.restart(first), cluster.restart(second)
     cluster.run_until(lambda: any(one.node.first_index > 30 for one in (first, second)))
+    cluster.run_until(lambda: first.member.is_leader or second.member.is_leader)
     follower, leader = sorted((first, second), key=lambda one: one.member.is_leader)
     leader.run_pending(leader.node.transfer_leader, follower.machine.id)  # a leader evicts no entries
     cluster.run_until(lambda: follower.member.is_leader)

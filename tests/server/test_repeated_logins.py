@@ -66,7 +66,7 @@ def test_no_entry_of_a_login_is_proposed_after_its_timeout() -> None:
     results: list[Result] = []
     process.member.propose("authenticate", LOGIN, results.append)
     cluster.pass_time(process.member.request_timeout_s)
-    process.raft_loop.tick()
+    process.run_pending(process.raft_loop.tick)
     assert [type(result.error) for result in results] == [CallerDeadline]
     member: Any = process.member
     assert not member.inbox.requests

@@ -1,12 +1,17 @@
-"""A member limits the bytes that it accepts while a flush of its database stalls."""
+"""A member whose flush stalls limits the bytes that it accepts, says so, and hands over the leadership."""
 
 from contextlib import contextmanager
+from unittest.mock import patch
 
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import raft_loop
+from etcdpy.server.damage import Phase
+from etcdpy.server.errors import FlushStalled
 from etcdpy.server.proposals import ignore_result
+from etcdpy.server.report.status import STALLED
+from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend.errors import VolumeFull
 from tests.server.three_members import TICK_S, ThreeMembers
 
@@ -19,7 +24,7 @@ VALUE_BYTES, PUTS, ROWS_MAX = 1000, 30, 6
 def cluster(monkeypatch):
     monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES", 5 * VALUE_BYTES)
     monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES_OF_FOLLOWER", 10 * VALUE_BYTES)
-    return ThreeMembers(rows_max=ROWS_MAX)
+    return ThreeMembers(rows_max=ROWS_MAX, election_timeout_ms=1000)
 
 
 @contextmanager
@@ -83,10 +88,60 @@ def test_a_follower_takes_the_entries_after_the_flush(cluster):
     cluster.run_until(lambda: keys_of(follower) == PUTS)
 
 
-def test_a_stalled_leader_does_not_stop_the_writes_of_other_members(cluster):
+def test_a_stalled_leader_hands_over_and_serves_reads_until_its_flush_ends(cluster):
+    leader = cluster.elect()
+    damage, guard = leader.member.state.damage, leader.api.guard
+    with stalled_flush(cluster, leader):
+        put_slowly(cluster, cluster.others(leader)[0])
+        assert cluster.elect() is not leader
+        assert (damage.phase, guard.refusal) == (Phase.READ_ONLY, None)
+        assert isinstance(guard.write_refusal, FlushStalled)
+        assert STALLED in pb.StatusResponse.FromString(leader.api.status()).errors
+        assert_all_succeed(cluster, put_slowly(cluster, cluster.elect()))
+        assert keys_of(leader) < PUTS
+    cluster.run_until(lambda: damage.is_healthy and keys_of(leader) == PUTS)
+
+
+def test_a_flush_that_holds_nothing_back_has_not_stalled(cluster):
     leader = cluster.elect()
     with stalled_flush(cluster, leader):
-        assert_all_succeed(cluster, put_slowly(cluster, cluster.others(leader)[0]))
+        cluster.run_for(10)
+        assert leader.member.is_leader
+        assert leader.member.state.damage.is_healthy
+
+
+def test_if_all_members_stall_the_leader_stays_and_writes_wait(cluster):
+    leader = cluster.elect()
+    first, second = cluster.others(leader)
+    with stalled_flush(cluster, leader), stalled_flush(cluster, first), stalled_flush(cluster, second):
+        put_slowly(cluster, first)
+        cluster.run_until(lambda: all(one.member.state.damage.is_stalled for one in cluster.processes))
+        cluster.run_for(2)
+        term = cluster.elect().node.term
+        cluster.run_for(5)
+        assert cluster.elect().node.term == term
+        assert [one.api.guard.write_refusal for one in cluster.processes] == [None] * 3
+    cluster.run_until(lambda: all(one.member.state.damage.is_healthy for one in cluster.processes))
+
+
+def test_a_stalled_leader_that_cannot_hand_over_takes_no_more_forwarded_writes(cluster):
+    leader = cluster.elect()
+    with stalled_flush(cluster, leader), patch.object(leader.node, "transfer_leader"):
+        put_slowly(cluster, cluster.others(leader)[0])
+        last_index = leader.node.last_index
+        put_slowly(cluster, cluster.others(leader)[0])
+        assert leader.node.last_index == last_index
+
+
+def test_a_halted_follower_stops_taking_entries(cluster):
+    leader = cluster.elect()
+    follower = cluster.others(leader)[0]
+    before = follower.node.last_index
+    with patch.object(follower.peers.calls, "request_database"):
+        follower.member.note_damage(Finding("an index entry is damaged"))
+        assert len(put_slowly(cluster, leader)) == PUTS
+        assert follower.node.last_index - before <= 12
+    cluster.run_until(lambda: keys_of(follower) == PUTS)
 
 
 def test_entries_behind_a_large_one_count_although_they_are_not_applied(cluster):

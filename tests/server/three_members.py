@@ -77,8 +77,7 @@ class ThreeMembers:
         self.run_until(lambda: self.clock.now >= until)
 
     def tick(self, process: Process) -> None:
-        process.raft_loop.tick()
-        process.run_pending()
+        process.run_pending(process.raft_loop.tick)
 
     def run_until(self, condition: Callable[[], bool]) -> None:
         for _ in range(TICKS_MAX):

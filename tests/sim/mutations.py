@@ -21,6 +21,7 @@ from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, Rea
 from etcdpy.raft.raw_node import RawNode
 from etcdpy.raft.tracker import VoteResult
 from etcdpy.server import committed_entries
+from etcdpy.server.agreement.comparison import Comparison
 from etcdpy.server.apply.requests import decode_entry, kind_of
 from etcdpy.server.committed_entries import CommittedEntries
 from etcdpy.server.errors import Timeout, TimeoutDueToLeaderFail
@@ -381,6 +382,11 @@ def trust_records() -> Any:
     return patch.multiple(database, is_intact=lambda *_: True, first_damaged=lambda *_: None)
 
 
+def send_without_comparing() -> Any:
+    """Members do not compare their data, so a wrong one counts as healthy and is copied."""
+    return patch.object(Comparison, "connected_peers", lambda _: [])
+
+
 def _decode_without_end(data: bytes) -> Any:
     decoded = decode_entry(data)
     if decoded is not None and isinstance(decoded[1], DecodedDelete):
@@ -419,6 +425,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         delete_in_one_step,
         flush_half_an_entry,
         trust_records,
+        send_without_comparing,
     )
 }
 

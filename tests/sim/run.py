@@ -43,9 +43,19 @@ EVENTS = frozenset(
         "damage: two members",
         "damage: unreadable file",
         "defragmentation",
+        "divergence: another member needs a repair",
+        "divergence: changed entry",
+        "divergence: decided by a person",
+        "divergence: hidden key",
+        "divergence: one member down",
+        "divergence: outvoted",
+        "divergence: reported",
+        "divergence: skipped change",
+        "divergence: stale page",
         "frozen member",
         "half-open connection",
         "hash",
+        "kept a database that differed",
         "large delete_range",
         "large lease_revoke",
         "large txn",
@@ -81,7 +91,6 @@ class Outcome:
     terms: int = 0
     calls: int = 0
     crashes: int = 0
-    undecided: int = 0
     cpu_s: float = 0.0
     events: Counter[str] = field(default_factory=Counter)
 
@@ -92,15 +101,22 @@ def size_of(seed: int) -> int:
 
 
 def run_seed(
-    seed: int, members: int, turns: int, has_backup: bool = False, has_damage: bool = False
+    seed: int,
+    members: int,
+    turns: int,
+    has_backup: bool = False,
+    has_damage: bool = False,
+    has_divergence: bool = False,
 ) -> Outcome:
     """Run the simulator with one seed."""
     started = time.process_time()
-    simulator = Simulator(seed, members, has_backup=has_backup, has_damage=has_damage)
+    simulator = Simulator(
+        seed, members, has_backup=has_backup, has_damage=has_damage, has_divergence=has_divergence
+    )
     try:
         simulator.run(turns)
     except Failed as failed:
-        flags = " --backup" * has_backup + " --damage" * has_damage
+        flags = " --backup" * has_backup + " --damage" * has_damage + " --divergence" * has_divergence
         return Outcome(seed, members, failed.turn, describe(failed, turns) + flags)
     return Outcome(
         seed,
@@ -110,7 +126,6 @@ def run_seed(
         terms=len(simulator.raft_checker.leader_by_term),
         calls=len(simulator.history.calls),
         crashes=simulator.faults.crashes,
-        undecided=simulator.undecided_keys,
         cpu_s=time.process_time() - started,
         events=simulator.world.events,
     )
@@ -131,7 +146,7 @@ def describe(failed: Failed, turns: int) -> str:
     return "\n".join(lines)
 
 
-def _job(job: tuple[int, int, int, bool, bool]) -> Outcome:
+def _job(job: tuple[int, int, int, bool, bool, bool]) -> Outcome:
     return run_seed(*job)
 
 
@@ -146,9 +161,10 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first failure")
     parser.add_argument("--backup", action="store_true", help="run the archiver with each seed")
     parser.add_argument("--damage", action="store_true", help="damage databases with each seed")
+    parser.add_argument("--divergence", action="store_true", help="make one member go wrong with each seed")
     options = parser.parse_args(arguments)
     seeds = range(options.seed, options.seed + options.seeds)
-    faults = options.backup, options.damage
+    faults = options.backup, options.damage, options.divergence
     jobs = [(seed, options.members or size_of(seed), options.turns, *faults) for seed in seeds]
     started = time.perf_counter()
     outcomes: list[Outcome] = []
@@ -199,8 +215,7 @@ def summary(outcomes: list[Outcome], seconds: float) -> str:
         f"({turns / cpu_s:,.0f} in a second of CPU): "
         f"{sum(one.commits for one in outcomes):,} entries committed in "
         f"{sum(one.terms for one in outcomes):,} terms, {sum(one.crashes for one in outcomes):,} crashes, "
-        f"{sum(one.calls for one in outcomes):,} calls, "
-        f"{sum(one.undecided for one in outcomes)} keys undecided"
+        f"{sum(one.calls for one in outcomes):,} calls"
     )
 
 

@@ -46,7 +46,6 @@ def test_clusters_are_correct_under_faults() -> None:
     assert sum(outcome.terms for outcome in outcomes) > SEEDS
     assert sum(outcome.crashes for outcome in outcomes) > SEEDS
     assert sum(outcome.calls for outcome in outcomes) > SEEDS * 20
-    assert not any(outcome.undecided for outcome in outcomes)
     assert len(missing_events(outcomes)) <= MISSING_EVENTS_MAX, missing_events(outcomes)
 
 

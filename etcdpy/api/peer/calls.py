@@ -15,17 +15,19 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
+from etcdpy.server.comparison_messages import COMPARE_PATH, Answer
 from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH, Health
 from etcdpy.server.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Mapping
+    from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping
 
     from etcdpy.api.peer.forwarded_calls import Post
     from etcdpy.api.peer.local_member import LocalMember
     from etcdpy.net.http1.client import ClientResponse, HttpClient
+    from etcdpy.server.comparison_messages import Question
     from etcdpy.server.member import Member
     from etcdpy.server.peers import PeerHash
     from etcdpy.state.cluster.member import MemberRecord
@@ -35,9 +37,11 @@ T = TypeVar("T")
 VERSION_TIMEOUT_S = 2.0
 SPACE_TIMEOUT_S = 2.0
 REPAIR_TIMEOUT_S = 2.0
+MARK_TIMEOUT_S = 2.0
 METRICS_BYTES_MAX = 16 << 20
 # Hashing a large store is slow.
 HASH_TIMEOUT_S = 60.0
+SUMS_TIMEOUT_S = 120.0
 # The gRPC message size limit, because a LeaseTimeToLive response may list every key in the store.
 LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
 
@@ -120,9 +124,32 @@ class PeerCalls(LeaderRequests):
         """Request /version from each other member."""
         self._spawn(self._collect(lambda peer: self._fetch_version(peer.peer_urls), done))
 
-    def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
-        """Request /members/hashkv from each other member."""
-        self._spawn(self._collect(lambda peer: self._fetch_hash(peer.peer_urls, revision), done))
+    def fetch_hashes(
+        self,
+        revision: int,
+        done: Callable[[Mapping[int, PeerHash | None]], None],
+        member_ids: Collection[int] | None = None,
+    ) -> None:
+        """Request /members/hashkv from each other member, or from some of them."""
+        self._spawn(self._collect(lambda peer: self._fetch_hash(peer.peer_urls, revision), done, member_ids))
+
+    def compare(self, member_id: int, question: Question, done: Callable[[Answer | None], None]) -> None:
+        """Post to /etcdpy/compare."""
+        ask = partial(
+            self._client.request,
+            "POST",
+            path=COMPARE_PATH,
+            body=question.encode(),
+            headers=self._headers,
+            seconds=MARK_TIMEOUT_S if question.span is None else SUMS_TIMEOUT_S,
+        )
+
+        async def fetch(peer: MemberRecord) -> Answer | None:
+            answer = await try_urls(self._client, peer.peer_urls, ask, Answer.from_response)
+            # Another member may listen at this URL by now.
+            return None if answer and answer.report and answer.report.member_id != member_id else answer
+
+        self._spawn(self._collect(fetch, lambda answers: done(answers.get(member_id)), [member_id]))
 
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
@@ -168,9 +195,11 @@ class PeerCalls(LeaderRequests):
         self,
         fetch: Callable[[MemberRecord], Coroutine[object, object, T | None]],
         done: Callable[[Mapping[int, T | None]], None],
+        member_ids: Collection[int] | None = None,
     ) -> None:
-        """Call `fetch` for each other member, then pass the results to `done`, keyed by member id."""
+        """Call `fetch` for all or some other members, then pass the results to `done`, keyed by member id."""
         members = self._member.state.membership.members
+        members = [member for member in members if member_ids is None or member.id in member_ids]
         others = [self._with_urls(member) for member in members if member.id != self._member.member_id]
         results = await asyncio.gather(*(fetch(member) for member in others))
         by_id = {member.id: result for member, result in zip(others, results, strict=True)}

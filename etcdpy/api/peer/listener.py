@@ -39,6 +39,7 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
+from etcdpy.server.comparison_messages import COMPARE_PATH, Question
 from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH
 from etcdpy.server.descriptors import peer_connections_max
 from etcdpy.server.snapshots import BadSnapshot
@@ -87,6 +88,7 @@ class PeerListener:
             SPACE_PATH: ("GET", self._space),
             DAMAGE_PATH: ("GET", self._damage),
             REPAIR_PATH: ("POST", self._repair),
+            COMPARE_PATH: ("POST", self._compare),
             FOUNDING_PATH: ("GET", self._founding),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
@@ -200,6 +202,8 @@ class PeerListener:
             ok = True
         except (OSError, BackendError, BadSnapshot, BodyError) as error:
             self._log.error("failed to save an incoming database snapshot", error=str(error))
+            if not isinstance(error, BodyError | TimeoutError | ConnectionError):
+                self._local_member.not_stored(message, error)
             raise Refused(500, f"failed to save KV snapshot ({error})") from error
         finally:
             transfers.finish(ok, now() - started)
@@ -264,6 +268,14 @@ class PeerListener:
         if remote is None or not self._local_member.send_database(member_id, index, remote.send):
             raise Refused(409, "cannot send the database")
         return Response(204)
+
+    async def _compare(self, request: Request) -> Response | None:
+        self._check_cluster(request)
+        try:
+            question = Question.decode(await request.body.read(SMALL_BODY_BYTES_MAX))
+        except ValueError as error:
+            raise Refused(400, "error unmarshalling request") from error
+        return await _response_of(lambda done: self._local_member.compare(question, done), JSON)
 
     async def _hash_kv(self, request: Request) -> Response | None:
         cluster = request.headers.get(CLUSTER_ID)

@@ -8,16 +8,20 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import HISTORY_MISMATCH
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
+from etcdpy.server.agreement.copies import Recipient
+from etcdpy.server.damage import REPAIR_CONTEXT
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
 
     from etcdpy.raft.messages import Message
+    from etcdpy.server.agreement.copies import Checked
     from etcdpy.server.origin import Lineage
     from etcdpy.server.runtime import Runtime
     from etcdpy.server.scheduler import Scheduler
@@ -63,15 +67,42 @@ class LocalMember(PeerApi, ABC):
             Refused: this member learned a conflicting history id during the transfer.
         """
 
-    @abstractmethod
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
-        """Create a snapshot. Return `message` with the snapshot's metadata filled in, and the database.
+        """Compare this member's data with that of the others, and create a snapshot.
 
         The caller must call `report_snapshot` afterwards, even if this method fails.
 
+        Returns:
+            `message` with the snapshot's metadata filled in, and the database.
+
         Raises:
-            OSError: the snapshot could not be created.
+            OSError: the snapshot could not be created, or must not be sent.
         """
+        background, recipient = (
+            self._runtime.background,
+            Recipient(message.to, message.context == REPAIR_CONTEXT),
+        )
+        background.transfers.running += 1
+        await self._check(partial(background.copies.check_records, recipient))
+        full, database = await self._create_snapshot(message)
+        assert full.snapshot is not None, full
+        try:
+            await self._check(partial(background.copies.check_entries, recipient, full.snapshot.index))
+        except BaseException:
+            database.close()
+            raise
+        return full, database
+
+    async def _check(self, check: Callable[[Checked], None]) -> None:
+        if self.member.is_stopped:
+            raise OSError("the member has stopped")
+        obstacle: str = await result_of(lambda done: self.member.run(partial(check, done)))
+        if obstacle:
+            raise OSError(obstacle)
+
+    @abstractmethod
+    async def _create_snapshot(self, message: Message) -> tuple[Message, Database]:
+        """Like `open_snapshot`, but without a comparison."""
 
 
 class _ScheduledReader:
@@ -110,9 +141,8 @@ class LocalMemberAdapter(LocalMember):
         super().__init__(runtime)
         self._uploads = SnapshotUploads(received, type(self.member.state.extension))
 
-    async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
+    async def _create_snapshot(self, message: Message) -> tuple[Message, Database]:
         """Create a snapshot of the applied state, for a follower that needs compacted log entries."""
-        self._runtime.background.transfers.running += 1
         made: asyncio.Future[SnapshotReader] = asyncio.get_running_loop().create_future()
 
         def done(file: SnapshotReader | None, error: Exception | None) -> None:
@@ -126,9 +156,6 @@ class LocalMemberAdapter(LocalMember):
 
         self._runtime.snapshots.open(done, is_for_follower=True)
         file = await made
-        if self.member.state.damage.is_found:
-            file.close()
-            raise OSError("the database is damaged")
         return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 
     async def receive_snapshot(
@@ -137,7 +164,7 @@ class LocalMemberAdapter(LocalMember):
         """Store the received database in our format before Raft processes the message."""
         snapshot, member = message.snapshot, self.member
         if snapshot is None or not self.wants_snapshot(message):
-            raise BadSnapshot("not for this member")
+            raise BadSnapshot("not for this member, or not wanted now")
         fields = {"from": f"{message.from_:x}", "snapshot-index": snapshot.index}
         member.log.info("receiving database snapshot", **fields)
         started = member.clock()

@@ -75,9 +75,9 @@ USAGE_EXAMPLES: Final = f"""  # The largest prefixes and keys
 DOCTOR: Final = """Diagnoses problems in an etcdpy or etcd cluster and suggests remedies.
 
 If it cannot connect, it reports the cause: the host name, the port, TLS, a certificate or authentication.
-Otherwise it examines all members: quorum, lag, learners, versions, alarms, space, history, disks, round-trip
-times, elections, clocks, certificates, open ports and backup. It changes nothing, and lists any checks that
-it could not run.
+Otherwise it examines all members: quorum, writes, lag, learners, versions, alarms, space, history, disks,
+round-trip times, elections, clocks, certificates, open ports and backup. It changes no data, and lists any
+checks that it could not run.
 
 The exit code is 0 for a healthy cluster, 1 for warnings, and 2 if the cluster fails or cannot be reached."""
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from etcdpy.server.agreement.comparison import Comparison
+from etcdpy.server.agreement.copies import Copies
 from etcdpy.server.background.catch_up import CatchUp
 from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.background.compaction import Compactions
@@ -75,7 +77,13 @@ class BackgroundTasks:
         )
         self.catch_up = CatchUp(member.node, storage, scheduler, member.wakeup.wake, member.log)
         where = layout(member.config)
-        self.repair = Repair(member, peers.calls, platform, where.snap_dir, where.wal_dir)
+        self.comparison = Comparison(
+            member, peers, platform, where.snap_dir, self.hashing.hash_kv, self.scrubber.hurry
+        )
+        self.copies = Copies(member, self.comparison, timer)
+        self.repair = Repair(
+            member, peers.calls, platform, where.snap_dir, where.wal_dir, self.comparison.standing
+        )
         self._leases = LeaseExpiry(member, timer)
         self._versions = VersionMonitor(member, peers.calls)
         self._snapshots = RaftSnapshots(
@@ -85,6 +93,8 @@ class BackgroundTasks:
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once per heartbeat interval."""
         member = self._member
+        self.comparison.tick(now)
+        self.copies.tick()
         self.repair.tick(now)
         member.history.tick(now)
         if not member.state.damage.applies_entries:
@@ -135,7 +145,7 @@ class BackgroundTasks:
         self.publishing.forget_attempt()
         self.leader_found()
         self.compactions.resume()
-        self.scrubber.restart()
+        self.scrubber.state_replaced()
         self.repair.state_replaced()
 
     def _log_compacting(self) -> None:

@@ -1,13 +1,17 @@
 """Finds damage in the member's database, and replaces the database with that of a healthy member.
 
-    repair      handing over the leadership, choosing a source, and accepting its database
-    repair_log  the limit on the rate of repairs
-    scrubber    reading the whole database slowly, to find damage early
-    stand_in    the empty database of a member that cannot open its own
+    repair            choosing a source, and accepting its database
+    hand_over         moving the leadership to a healthier member
+    failed_transfers  when to ask again, and what to tell the operator
+    repair_log        the limit on the rate of repairs
+    scrubber          reading the whole database slowly, to find damage early
+    stand_in          the empty database of a member that cannot open its own
 
 What was found is recorded in `server.damage`. The invariants are:
 
 - Only the database is replaced. The member keeps its log, its vote and its id, and goes on voting.
 - An entry that needs damaged data is never failed. It waits for the repair.
 - Nothing is replaced unless a healthy member has sent a complete database that matches this member's log.
+  The exception is a file that leaves no room for its replacement, while a quorum of healthy members agrees.
+- `server.agreement` decides whether members that differ may repair each other.
 """

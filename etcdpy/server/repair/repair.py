@@ -10,16 +10,21 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.server.agreement.standing import MANUAL
 from etcdpy.server.damage import Cause, Health
+from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.repair.failed_transfers import FailedTransfers
 from etcdpy.server.repair.hand_over import maybe_hand_over
 from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
 from etcdpy.storage import wal
+from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
     from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.agreement.standing import Standing
     from etcdpy.server.member import Member
     from etcdpy.server.peers import PeerRequests
     from etcdpy.server.platform import Platform
@@ -32,12 +37,20 @@ FREE_BYTES_MIN = 1 << 30
 LOG_WAIT_S = 30.0
 # How long clients are sent away while the only healthy members are behind. Usually they catch up at once.
 CATCH_UP_S = 5.0
+# While a database arrives and is converted, it takes about this multiple of its size.
+TRANSFER_FACTOR = 1.5
 REPLACE = "remove this member from the cluster, and add it again with an empty data directory"
-RESTORE = "delete or overwrite the damaged keys and compact, or restore from a snapshot or a backup"
+LAST_RESORT = "If no other member has data, run `etcdpyutl salvage` on this one, or restore a backup"
+UNEXPLAINED = (
+    "its data differs from that of other members, and no damage of its own explains that: "
+    f"decide which data is right, {MANUAL}"
+)
 
 
 class Repair:
-    """The repair task of one member. It does nothing until damage is found.
+    """The repair task of one member. It does nothing while the database is healthy.
+
+    A member that is only stalled or outvoted hands over the leadership, and replaces nothing.
 
     Attributes:
         obstacle: why the damage is not being repaired, and what the operator can do. Empty if it is.
@@ -50,11 +63,18 @@ class Repair:
     resume: Callable[[], None]
 
     def __init__(
-        self, member: Member, calls: PeerRequests, platform: Platform, snap_dir: Path, wal_dir: Path
+        self,
+        member: Member,
+        calls: PeerRequests,
+        platform: Platform,
+        snap_dir: Path,
+        wal_dir: Path,
+        standing: Standing,
     ) -> None:
         self._member = member
         self._calls = calls
         self._measure_volume = partial(platform.volume_of, snap_dir)
+        self._standing = standing
         self._databases = platform.databases
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
@@ -62,7 +82,7 @@ class Repair:
         self._is_polling = False
         self.received: Snapshot | None = None
         self._source = 0
-        self._failed_sources: list[int] = []  # the latest is last
+        self._failures = FailedTransfers()
         # The index that a source must have applied, and since when. It does not follow each applied entry,
         # because then all other members would seem to be behind.
         self._wanted: tuple[float, int] | None = None
@@ -84,8 +104,10 @@ class Repair:
         if now >= self._space_check_at:
             self._space_check_at = now + SPACE_CHECK_S
             self._maybe_drop_old_file()
-        if not member.state.damage.is_found:
-            self.obstacle, self._wanted = "", None
+        if member.state.damage.is_halted:
+            self._fail_requests()
+        if member.state.damage.is_healthy:
+            self._forget()
         elif not self._has_log():  # what this member acknowledges would be lost at its next start
             member.fail("cannot repair the database", wal.WalError("the log was removed too"))
         elif self.received is not None:
@@ -108,40 +130,66 @@ class Repair:
         if is_short or backend.lack_of_room is not None:
             self._databases.drop_damaged()
 
+    def _fail_requests(self) -> None:
+        """End the requests that wait for an entry, which a halted member would leave to their timeouts."""
+        member = self._member
+        refusal = DamageGuard(member).refusal
+        assert refusal is not None, "a halted member serves"
+        member.inbox.clear()
+        member.inbox.pending.fail_all(refusal)
+        member.reads.fail(refusal)
+
+    def _forget(self) -> None:
+        if self._wanted is not None:
+            self.obstacle, self._wanted, self._failures = "", None, FailedTransfers()
+
     def _polled(self, reports: Mapping[int, Health | None]) -> None:
         member, damage = self._member, self._member.state.damage
         self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
-        if member.is_stopped or not damage.is_found or self.received is not None or self._wanted is None:
+        if member.is_stopped or damage.is_healthy or self.received is not None or self._wanted is None:
             return
         health = {member_id: state for member_id, state in reports.items() if state is not None}
-        sources = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
-        if not sources and Health.BEHIND in health.values() and member.clock() < self._wanted[0] + CATCH_UP_S:
+        healthy = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
+        if not healthy and Health.BEHIND in health.values() and member.clock() < self._wanted[0] + CATCH_UP_S:
             return
         if any(state < Health.DAMAGED for state in health.values()):
-            damage.move(Cause.HEALTHY_PEER)
-        else:
+            damage.maybe_move(Cause.HEALTHY_PEER)
+        elif not damage.is_outvoted:
             self._stop_pulling()
             damage.move(Cause.NO_HEALTHY_PEER)
         maybe_hand_over(member, health)
-        obstacle = self._find_obstacle(has_source=bool(sources))
-        if obstacle:
-            if obstacle != self.obstacle:
-                member.log.error("the damaged database is not being repaired", reason=obstacle)
+        if damage.is_found:
+            self._repair(healthy, has_old_peers=Health.UNKNOWN in health.values())
+        else:
+            self._report(UNEXPLAINED if damage.is_outvoted and self._standing.is_scrubbed else "")
+
+    def _repair(self, healthy: list[int], *, has_old_peers: bool) -> None:
+        sources = list(filter(self._standing.may_be_replaced_by, healthy))
+        obstacle = self._find_obstacle(healthy, sources, has_old_peers=has_old_peers)
+        if not obstacle and self._failures.is_full:
+            self._maybe_give_up_file(sources)
+        self._report(obstacle or self._failures.obstacle)
+        if not obstacle and self._failures.may_retry(self._member.clock(), self._available_bytes()):
+            self._pull(sources)
+        else:
             self._stop_pulling()
             self.resume()
-        else:
-            self._pull(sources)
+
+    def _report(self, obstacle: str) -> None:
+        if obstacle and obstacle != self.obstacle:
+            self._member.log.error("the damaged database is not being repaired", reason=obstacle)
         self.obstacle = obstacle
 
-    def _find_obstacle(self, *, has_source: bool) -> str:
-        member = self._member
-        if member.state.damage.is_last_copy:
-            if member.state.damage.is_halted:
-                return "no healthy member is reachable: start one, or restore from a snapshot or a backup"
-            return f"no healthy member is reachable: start one, {RESTORE}"
+    def _find_obstacle(self, healthy: list[int], sources: list[int], *, has_old_peers: bool) -> str:
+        member, damage = self._member, self._member.state.damage
+        if damage.opponents and not sources and (healthy or damage.is_disputed):
+            return UNEXPLAINED if self._standing.is_scrubbed or damage.is_halted else "it is being checked"
+        if not healthy and not has_old_peers:
+            remove = "" if damage.is_halted else ", or delete or overwrite the damaged keys and compact"
+            return f"no healthy member is reachable: start one{remove}. {LAST_RESORT}"
         if not member.config.auto_maintenance:
             return f"--auto-maintenance is off: restart with it, or {REPLACE}"
-        if not has_source:
+        if not sources:
             return f"etcd and earlier releases of etcdpy cannot send their database: {REPLACE}"
         if self.repairs >= REPAIRS_MAX:
             return (
@@ -150,12 +198,36 @@ class Repair:
             )
         return ""
 
+    def _available_bytes(self) -> int:
+        volume = self._measure_volume()
+        return 0 if volume is None else volume.available_bytes
+
+    def _maybe_give_up_file(self, sources: list[int]) -> None:
+        """Delete the damaged file to make room for its replacement, if that cannot lose anything."""
+        member, state = self._member, self._member.state
+        backend = state.backend
+        would_fit = self._available_bytes() + backend.size_bytes > TRANSFER_FACTOR * backend.size_in_use_bytes
+        is_dispensable = not self._standing.is_in_doubt and self._standing.are_agreeing_quorum(sources)
+        if not (state.damage.has_file and would_fit and is_dispensable):
+            return
+        member.halt()
+        if backend.is_flushing or backend.is_defragmenting:
+            return
+        try:
+            self._databases.give_up(backend)
+        except (OSError, BackendError) as error:
+            member.log.warn("failed to remove the damaged database file", error=error)
+            return
+        state.damage.lose_file()
+        self._failures = FailedTransfers()
+        member.log.warn("removed the damaged database file to make room for its replacement")
+
     def _pull(self, sources: list[int]) -> None:
         """Request a database, or ask whether it is still being sent."""
         member = self._member
         if self._source not in sources:
             # Take turns with sources that have failed. Otherwise prefer a follower, to spare the leader.
-            failed = {member_id: turn for turn, member_id in enumerate(self._failed_sources)}
+            failed = {member_id: turn for turn, member_id in enumerate(self._failures.sources)}
             self._source = min(sources, key=lambda one: (failed.get(one, -1), one == member.leader_id))
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
@@ -166,9 +238,15 @@ class Repair:
         self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
 
     def _failed(self, source: int) -> None:
-        self._failed_sources = [*(one for one in self._failed_sources if one != source), source]
         if source == self._source:
+            self._failures.add(source, self._member.clock())
             self._source = 0
+
+    def not_stored(self, error: Exception) -> None:
+        """Record why a requested database could not be stored."""
+        if self.is_pulling:
+            size_bytes = self._member.state.backend.size_bytes
+            self._failures.not_stored(error, self._member.clock(), self._available_bytes(), size_bytes)
 
     def _oldest_index(self) -> int:
         """Return the lowest index that a new database may have. It is never below a Raft snapshot."""
@@ -182,8 +260,7 @@ class Repair:
     def state_replaced(self) -> None:
         """End the repair, if there is one. Any new database does that, also one from Raft."""
         if self._wanted is not None:
-            self.obstacle = ""
-            self._wanted = None
+            self._forget()
             self._end_request()
 
     def _end_request(self) -> None:

@@ -11,6 +11,8 @@ from etcdpy.storage.backend import BackendCorrupt
 from etcdpy.storage.backend.errors import READ_ERRORS
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Platform
     from etcdpy.state.mvcc.scrub import Steps
@@ -47,14 +49,26 @@ class Scrubber:
         self._began_at = 0.0
         self._owed_s = 0.0  # the time spent in steps since the last pause
         self._has_view = self._adds_sums = False
+        self._urgent: Callable[[], None] | None = None
         self._generation = 0  # timers cannot be cancelled, so those of an earlier generation do nothing
         self._job = member.scheduler.job("scrub", self._step, lambda: int(self._steps is not None))
         self.restart()
 
+    def hurry(self, done: Callable[[], None]) -> None:
+        """Begin a pass without pauses, whatever the period. Call `done` unless it halts the member."""
+        self._urgent = done
+        self.restart()
+
+    def state_replaced(self) -> None:
+        self._urgent = None
+        self.restart()
+
     def restart(self, delay_s: float = START_DELAY_S) -> None:
-        """Abandon any pass and begin a new one after a delay. Call this when the database is replaced."""
+        """Abandon any pass and begin a new one after a delay."""
         self._abandon()
-        if self._member.config.scrub_period_s > 0:
+        if self._urgent is not None:
+            self._platform.loop.call_later(0, partial(self._begin, self._generation))
+        elif self._member.config.scrub_period_s > 0:
             self._platform.loop.call_later(delay_s, partial(self._begin, self._generation))
 
     def _abandon(self) -> None:
@@ -114,8 +128,9 @@ class Scrubber:
             if finding not in self._findings and len(self._findings) < FINDINGS_MAX:
                 self._findings[finding] = None
                 member.note_damage(finding)
-        if self._has_view:
-            return True  # the file grows while a view is open, so the pause comes afterwards
+        # The file grows while a view is open, so the pause comes afterwards.
+        if self._has_view or self._urgent is not None:
+            return True
         self._platform.loop.call_later(self._take_pause(), self._job.wake)
         return False
 
@@ -127,4 +142,8 @@ class Scrubber:
         member = self._member
         self.ended_at, self.found = self._platform.unix_ns() // 1_000_000_000, len(self._findings)
         member.state.damage.end_pass(list(self._findings))
+        done, self._urgent = self._urgent, None
+        if done is not None:
+            self._owed_s = 0.0
+            done()
         self.restart(max(self._began_at + member.config.scrub_period_s - member.clock(), self._take_pause()))

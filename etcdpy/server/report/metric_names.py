@@ -112,6 +112,10 @@ GAUGES = {
     "etcdpy_db_damaged": "1 while the database is known to be damaged.",
     "etcdpy_db_halted": "1 while damage keeps this member from applying entries.",
     "etcdpy_db_last_copy": "1 while the database is damaged and no healthy member is reachable.",
+    "etcdpy_db_disagreements": "Number of peers whose keys are known to differ from this member's.",
+    "etcdpy_db_disagreement": "1 for each peer whose keys are known to differ from this member's.",
+    "etcdpy_db_outvoted": "1 while a majority of the voters has equal keys that differ from this member's.",
+    "etcdpy_db_flush_stalled": "1 while a flush of the database hangs and holds back writes.",
     "etcdpy_db_recent_repairs": "Number of repairs of the database within the last day.",
     "etcdpy_db_repair_obstacle_info": "Always 1, labeled with why the damage is not being repaired.",
     "etcdpy_scrub_findings": "Number of findings of the scrubber's last pass.",
@@ -119,7 +123,7 @@ GAUGES = {
     "etcdpy_scrub_period_seconds": "The value of --scrub-period.",
     "etcdpy_flags_info": "Always 1. The labels hold the flags that `etcdpyctl doctor` checks.",
     "etcdpy_history_info": "Always 1, labeled with the history ID. Absent if there is none.",
-    "etcdpy_history_mismatch": "1 for each peer that is refused because of its history id.",
+    "etcdpy_history_mismatch": "1 for each peer that is refused because of its history id or origin.",
     "etcdpy_scheduler_backlog": (
         "Items (RPCs, entries, leases, watchers, revisions or hashes) queued for this kind of work."
     ),

@@ -278,6 +278,10 @@ def _damage(member: Member, background: BackgroundTasks) -> Iterator[Family]:
     yield single("etcdpy_db_damaged", int(damage.is_found))
     yield single("etcdpy_db_halted", int(damage.is_halted))
     yield single("etcdpy_db_last_copy", int(damage.is_last_copy))
+    yield single("etcdpy_db_disagreements", len(damage.opponents))
+    yield _by_label("etcdpy_db_disagreement", "peer", {f"{member_id:x}": 1 for member_id in damage.opponents})
+    yield single("etcdpy_db_outvoted", int(damage.is_outvoted))
+    yield single("etcdpy_db_flush_stalled", int(damage.is_stalled))
     yield single("etcdpy_db_recent_repairs", repair.repairs)
     if repair.obstacle:
         yield _labelled("etcdpy_db_repair_obstacle_info", reason=repair.obstacle)

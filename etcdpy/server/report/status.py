@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 # The storage version reported for etcd 3.5 and earlier clusters, which do not store one.
 FIRST_SCHEMA: Final = Version(3, 5)
 DAMAGED: Final = "etcdserver: damaged database: "
+DIFFERS: Final = "etcdserver: data differs from that of member "
+STALLED: Final = "etcdserver: the database's flush has stalled"
 FINDINGS_SHOWN: Final = 10
 
 
@@ -49,7 +51,7 @@ class StatusReport:
             membership.cluster_version,
             membership.downgrade,
             _alarm_texts(state) if state.alarms.active else (),
-            _damage_texts(state) if state.damage.is_found else (),
+            _damage_texts(state) if state.damage.opponents or not state.damage.is_healthy else (),
         )
         if values != self._cached_for:
             self._encoded = self._message().SerializeToString()
@@ -97,7 +99,7 @@ def versions_json(state: State) -> bytes:
 
 
 def _damage_texts(state: State) -> list[str]:
-    """Describe the first findings. With authentication, name no keys: every user can read this."""
+    """Describe what is wrong. With authentication, name no keys: every user can read this."""
     findings = state.damage.findings
     texts = [
         DAMAGED + one.reason + (f" (key {quoted(one.key)})" if one.key and not state.auth.is_enabled else "")
@@ -105,6 +107,9 @@ def _damage_texts(state: State) -> list[str]:
     ]
     if len(findings) > FINDINGS_SHOWN:
         texts.append(f"{DAMAGED}{len(findings) - FINDINGS_SHOWN} more findings")
+    texts += [f"{DIFFERS}{member_id:x}" for member_id in state.damage.opponents]
+    if state.damage.is_stalled:
+        texts.append(STALLED)
     return texts
 
 

@@ -29,6 +29,7 @@ from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
 from etcdpy.server.damage import Damage
 from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
+from etcdpy.server.errors import Outvoted
 from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
@@ -447,6 +448,8 @@ def build_state(
         hub = WatchHub(store, progress_interval_s=config.watch_progress_notify_interval_s)
     else:
         hub = replaced.hub
+        if store.revision < replaced.store.revision or replaced.damage.is_disputed:
+            hub.end_all(Outvoted())
         hub.restore(store)
     lessor = Lessor(
         backend,

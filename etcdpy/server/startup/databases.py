@@ -6,13 +6,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
+from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError
-from etcdpy.storage.backend.deletion import freed_in_background
-from etcdpy.storage.backend.environment import readers_of, remove_file
+from etcdpy.storage.backend.deletion import freed_in_background, start_deletion
+from etcdpy.storage.backend.environment import MAP_BYTES_MIN, Database, readers_of, remove_file
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.residency import Residency
 from etcdpy.storage.backend.structure import check_structure
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 WARMING_S_MAX = 5.0
 STAND_IN_NAME = "db.stand-in"
 DAMAGED_NAME = "db.damaged"
+DIFFERING_NAME = "db.differed"
 
 
 class DatabaseFiles:
@@ -116,7 +118,33 @@ class DatabaseFiles:
             path.unlink()
             self._log.info("removed the damaged database file", path=str(path))
 
+    def keep_differing(self, index: int) -> None:
+        kept = self.path.with_name(f"{DIFFERING_NAME}-{index}")
+        if self.is_empty or kept.exists():
+            return
+        try:
+            kept.hardlink_to(self.path)
+        except OSError:  # some file systems have no links
+            self.path.rename(kept)
+        self._log.warn(
+            "kept the database file that differed; delete it when it is not needed", path=str(kept)
+        )
+
+    def give_up(self, backend: Backend) -> None:
+        path = self.path.with_name(STAND_IN_NAME)
+        remove_file(path)
+        empty = Database(path, MAP_BYTES_MIN, sync=False)
+        remove_file(path)
+        try:
+            remove_file(self.path)
+        except OSError:
+            empty.close()
+            raise
+        start_deletion(backend.switch_to(empty).retire)
+
     def install(self, index: int) -> None:
+        if self.path.with_name(DISAGREEMENT_NAME).exists():  # a start may complete the install
+            self.keep_differing(index)
         with freed_in_background(self.path):
             self.received.install(index, self.path)
         self._crash_note.clear()

@@ -27,7 +27,7 @@ from typing import Final, Protocol
 from etcdpy.proto.wire.integers import read_u64
 from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
-from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 
 # An entry's length identifies its kind. A live entry whose depth differs from its version has DEPTH_BYTES
 # extra bytes that hold the depth.
@@ -50,9 +50,12 @@ _pack_live: Final = Struct(">QQ").pack
 _pack_leased: Final = Struct(">QQq").pack
 _LEASE: Final = Struct(">q")
 
+_KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 _LINKS: Final = Bucket.LINKS.value
 _ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
+
+BAD_ENTRY: Final = "an index entry does not match its record"
 
 Row = tuple[bytes, bytes]
 
@@ -149,6 +152,28 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
         return False
     create_revision, version, lease, _ = decode_live_entry(entry)
     return stored == (create_revision, version, lease)
+
+
+def is_true(backend: Backend, key: bytes, entry: bytes) -> bool:
+    """Whether a live key's entry has the numbers of its record. One damaged record excuses the entry."""
+    record = entry[:REVISION_BYTES]
+    data = backend.unchecked_record(record)  # equal numbers make the checksum unnecessary
+    if data is not None and record_key(data) == key and describes(entry, record, data):
+        return True
+    try:
+        backend.get(_KEY, record)
+    except DamagedRecord:
+        return True
+    return False
+
+
+def checked_meta(backend: Backend, key: bytes, entry: bytes | None) -> KeyMeta | None:
+    """Decode a key's entry, or return None if it is not live. Raises BackendCorrupt if the entry is wrong."""
+    if entry is None or len(entry) == TOMBSTONE_BYTES:
+        return None
+    if not is_true(backend, key, entry):
+        raise BackendCorrupt(BAD_ENTRY)
+    return decode_meta(entry)
 
 
 def forget(backend: Backend, key: bytes, revision: bytes) -> None:

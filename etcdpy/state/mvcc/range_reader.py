@@ -18,7 +18,13 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
-from etcdpy.state.mvcc.key_index import KeyMeta, decode_meta, encode_without_value, live_entry_before
+from etcdpy.state.mvcc.key_index import (
+    KeyMeta,
+    checked_meta,
+    decode_meta,
+    encode_without_value,
+    live_entry_before,
+)
 from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
@@ -36,6 +42,9 @@ _CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 # So few records are read directly, because a fetch may have to wait for those of other clients.
 _DIRECT_RECORDS_MAX: Final = 4
 _VALUE: Final[int] = RangeRequest.VALUE
+# Numbers that come from the index alone are checked for this many keys. Reading the records of more would
+# make a list of keys as slow as one with values.
+_CHECKED_KEYS_MAX: Final = 16
 
 
 class RangeResult:
@@ -169,6 +178,7 @@ class RangeReader:
     def read_metas(self, keys_max: int = 0) -> list[tuple[bytes, KeyMeta]]:
         """Like `read` for a `keys_only` request, but return (key, metadata) pairs, which is cheaper."""
         entries = self._select(keys_max or self.rows_max)
+        self._check_entries(entries)
         metas = [(self._keys[place], decode_meta(entry)) for place, entry in enumerate(entries)]
         self._drop(len(metas))
         return metas
@@ -310,6 +320,7 @@ class RangeReader:
         # When sorting by value, etcd reads whole key-values, so even a keys-only response includes leases.
         with_lease: bool = self._request.sort_target == _VALUE
         kvs: list[bytes] = []
+        self._check_entries(entries)
         for place, entry in enumerate(entries):
             kv = encode_without_value(self._keys[place], entry, with_lease)
             kvs.append(kv)
@@ -317,6 +328,12 @@ class RangeReader:
             if bytes_max <= 0:
                 break
         return kvs
+
+    def _check_entries(self, entries: list[bytes]) -> None:
+        """Compare the entries of a small result with their records. Raises BackendCorrupt."""
+        if self._is_selected and self._selected <= _CHECKED_KEYS_MAX:
+            for place, entry in enumerate(entries):
+                checked_meta(self._store.backend, self._keys[place], entry)
 
     def _drop(self, number: int) -> None:
         del self._keys[:number]

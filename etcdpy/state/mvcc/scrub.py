@@ -14,6 +14,7 @@ from typing import Final
 from etcdpy.state.mvcc.compaction import compacted_revision
 from etcdpy.state.mvcc.errors import CorruptStore, Finding
 from etcdpy.state.mvcc.key_index import (
+    BAD_ENTRY,
     Row,
     describes,
     follow_links,
@@ -184,7 +185,7 @@ class CrossCheck:
     def _check_entry(self, key: bytes, entry: bytes) -> None:
         # `_check_record` notices an entry whose revision is too high because of damage.
         if entry < self._end and not (self._backend.get(_INDEX, key) == entry and self._matches(key, entry)):
-            self._found.append(Finding("an index entry does not match its record", key))
+            self._found.append(Finding(BAD_ENTRY, key))
 
     def _check_link(self, revision: bytes, link: bytes) -> None:
         """Check that a link leads from a record to earlier records of the same key."""

@@ -25,8 +25,10 @@ from etcdpy.state.mvcc.key_index import (
     Row,
     attachment_bounds,
     attachments,
+    checked_meta,
     decode_meta,
     entry_before,
+    is_true,
     live_entry_before,
 )
 from etcdpy.state.mvcc.metrics import StoreMetrics
@@ -54,6 +56,9 @@ class Store:
 
     Attributes:
         revision: the current revision. Only `WriteTxn.end` changes it.
+        digest: the sum of a checksum of each revision's records, since the store was opened.
+        checks_compares: whether a write transaction compares an index entry with its record before using its
+            numbers. Otherwise the caller must do that before it proposes the write (`has_bad_entry`).
         compact_revision: the oldest readable revision, or -1 if nothing was compacted.
         rows_max: the maximum number of rows that one step of a long operation may visit.
         range_cache: cached Range responses. A write invalidates those whose range contains its key.
@@ -79,6 +84,8 @@ class Store:
         self.compact_revision = self.compactor.revision
         last = backend.last(_KEY)
         self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
+        self.digest = 0
+        self.checks_compares = False
         self._values = Values(backend)
         self.counts = KeyCounts(backend, segment_keys_max)
         self.page_counts = PageCounts()
@@ -91,8 +98,12 @@ class Store:
     def current(self, key: bytes) -> KeyMeta | None:
         """Return the metadata of a live key, or None if there is none."""
         self.metrics.ranges += 1
+        return checked_meta(self.backend, key, self.backend.get(_INDEX, key))
+
+    def has_bad_entry(self, key: bytes) -> bool:
+        """Return whether the index entry of a live key contradicts its record."""
         entry = self.backend.get(_INDEX, key)
-        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+        return entry is not None and len(entry) != TOMBSTONE_BYTES and not is_true(self.backend, key, entry)
 
     def get(self, key: bytes) -> bytes | None:
         """Return the current KeyValue of a key, or None if there is none."""

@@ -8,10 +8,13 @@ applier checks everything that can fail before it writes.
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from google_crc32c import extend
+
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     KeyMeta,
+    checked_meta,
     decode_live_entry,
     decode_meta,
     depth_of,
@@ -30,6 +33,8 @@ if TYPE_CHECKING:
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
+# Compiled code calls a `Final` without looking it up.
+_extend: Final = extend
 # Maximum number of deleted keys that one span in `WriteTxn.key_spans` summarizes.
 _SPAN_EVENTS: Final = 256
 
@@ -44,6 +49,7 @@ class WriteTxn:
     __slots__ = (
         "_backend",
         "_changes",
+        "_digest",
         "_events",
         "_found_entry",
         "_found_key",
@@ -62,6 +68,7 @@ class WriteTxn:
         self._events: list[Event] = []
         self._spans: list[tuple[bytes, bytes]] | None = None
         self._changes = 0
+        self._digest = self._main & 0xFFFFFFFF  # the record of a deletion does not contain its revision
         self._metrics = store.metrics
         self._operations = 0
         # The key and index entry cached by `current_before_write`. Valid until the first write.
@@ -116,7 +123,13 @@ class WriteTxn:
 
     def current(self, key: bytes) -> KeyMeta | None:
         self._operations += 1
-        return self._store.current(key)
+        self._metrics.ranges += 1
+        return self._meta(key, self._backend.get(_INDEX, key))
+
+    def _meta(self, key: bytes, entry: bytes | None) -> KeyMeta | None:
+        if self._store.checks_compares:
+            return checked_meta(self._backend, key, entry)
+        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
 
     def current_before_write(self, key: bytes) -> KeyMeta | None:
         """Like `current`, but cache the index entry so that the first write need not look it up again.
@@ -128,7 +141,7 @@ class WriteTxn:
         self._metrics.ranges += 1
         self._found_key = key
         self._found_entry = entry = self._backend.get(_INDEX, key)
-        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+        return self._meta(key, entry)
 
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
@@ -165,6 +178,7 @@ class WriteTxn:
             link(backend, revision, entry, depth + 1)
         data = encode_key_value(key, create_revision, main, version + 1, value, lease)
         backend.put(_KEY, revision, data)
+        self._digest = _extend(self._digest, data)
         backend.put(_INDEX, key, encode_entry(revision, create_revision, version + 1, lease, depth + 1))
         if previous is None:
             self._store.counts.add(key)
@@ -221,7 +235,9 @@ class WriteTxn:
         revision = encode_revision(self._main, self._changes)
         _, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)
-        backend.put(_KEY, revision + TOMBSTONE_MARK, encode_deleted(key))
+        record = encode_deleted(key)
+        backend.put(_KEY, revision + TOMBSTONE_MARK, record)
+        self._digest = _extend(self._digest, record)
         backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
         self._store.counts.remove(key)
         if lease:
@@ -244,5 +260,6 @@ class WriteTxn:
                 store.range_cache.invalidate(event.key)
         if self._changes:
             store.revision = self._main
+            store.digest += self._digest
         store.open_txn = None
         return events

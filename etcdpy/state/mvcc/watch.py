@@ -539,9 +539,21 @@ class WatchHub:
         for watcher in list(self._watchers.victims.get(sink, ())):
             self._move(watcher, Cause.RESUMED, watcher.next_revision)
 
+    def end_all(self, error: Exception) -> None:
+        """End all watchers, because the events that they have received may be wrong."""
+        self.flush()
+        for watcher in self._watchers.all():
+            if watcher.state is not WatcherState.CLOSED:  # a sink may cancel its other watchers
+                self._move(watcher, Cause.CANCELLED, watcher.next_revision)
+                watcher.sink.unreadable(watcher, error)
+
     def restore(self, store: WatchableStore) -> None:
-        """Switch to the store of a received snapshot. Watchers read the missed revisions from it."""
-        assert store.revision >= self._revision, f"snapshot at {store.revision}, hub is at {self._revision}"
+        """Switch to the store of a received snapshot. Watchers read the missed revisions from it.
+
+        If the old store has more revisions, it was wrong, and `end_all` must be called first.
+        """
+        is_later = store.revision >= self._revision
+        assert is_later or not self._watchers.all(), f"snapshot at {store.revision}, hub at {self._revision}"
         self.flush()
         while self._passes:
             self._passes.pop().close()

@@ -31,6 +31,11 @@ class WatcherSets:
         self.victims: dict[WatchSink, dict[Watcher, None]] = {}
         self.holds: dict[ReadHold, int] = {}
 
+    def all(self) -> list[Watcher]:
+        """Return the watchers of all states."""
+        others = [*self.waiting.values(), self.arrivals, *self.victims.values()]
+        return [*self.synced.watchers(), *[watcher for group in others for watcher in group]]
+
     def move(self, watcher: Watcher, state: WatcherState, next_revision: int) -> None:
         """Set a watcher's state, and move the watcher to the collection for that state."""
         if watcher.state is WatcherState.SYNCED:

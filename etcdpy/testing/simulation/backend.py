@@ -50,7 +50,9 @@ class MemoryBackend(Tables):
     Args:
         database: the previously flushed data.
         submit: schedules the write of a batch, which is lost if the power fails first.
-        on_record: called with every record of the KEY bucket when it is written.
+        on_record: called with every record of the KEY bucket when it is written, unless it is faulty.
+        digests_records: whether the digest covers the records. It must not if a database may be copied that
+            once had a wrong record. `on_record` still checks each of them.
     """
 
     growth_bytes = 0
@@ -66,12 +68,15 @@ class MemoryBackend(Tables):
         database: Database,
         submit: Callable[[Callable[[], None]], None],
         on_record: Callable[[bytes, bytes], None],
+        *,
+        digests_records: bool = True,
     ) -> None:
         super().__init__(database)
         self.metrics = BackendMetrics()
         self._database = database
         self._submit = submit
         self._on_record = on_record
+        self._digested = _REPLICATED if digests_records else _REMOVALS_COUNT
         self._changes: list[Change] = []
         self._frozen: tuple[list[Change], int, int, int] | None = None
         self._waiting: list[Done] = []
@@ -88,10 +93,11 @@ class MemoryBackend(Tables):
     def put(self, bucket: int, key: bytes, value: bytes) -> None:
         assert key, "a key has at least one byte"
         if bucket == _KEY:
-            self._on_record(key, value)
+            if not self._database.is_faulty:
+                self._on_record(key, value)
             self.touched_rows += 1
             self.put(_SUMS, key, record_sum(value))
-        if bucket in _REPLICATED:
+        if bucket in self._digested:
             self.digest = crc32(value, crc32(key, self.digest ^ bucket))
         values = self._buckets[bucket]
         if key not in values:

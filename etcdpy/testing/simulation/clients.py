@@ -165,7 +165,7 @@ class KeyClient:
                 self._next()
 
         def read(kvs: list[bytes], count: int) -> None:
-            if self._call is not call:
+            if self._call is not call or process.machine.database.is_faulty:
                 return
             kv = KeyValue.FromString(kvs[0]) if kvs else None
             if kv is not None and kv.mod_revision < known:
@@ -183,7 +183,7 @@ class KeyClient:
         kind, request = _request(call, self._rng)
 
         def done(result: Result) -> None:
-            if not process.alive:
+            if not process.alive or process.machine.database.is_faulty:
                 return
             if result.error is not None:
                 self._refused(call, result.error)

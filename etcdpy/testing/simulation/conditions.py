@@ -92,12 +92,25 @@ class Conditions:
     def configure(self, **flags: Any) -> None:
         self.config = replace(self.config, **flags)
 
+    def choose_divergence(self, *, has_one_down: bool) -> None:
+        """Keep the members reachable, and leave all faults except leader changes to `divergence`."""
+        network = self._world.network
+        self._world.has_divergence = True
+        network.loss = network.resets = network.half_open = network.slow = 0.0
+        network.jitter_s = min(network.jitter_s, 0.002)
+        self.only_pauses, self.only_resets = False, False
+        self.weights, self.pause_s = {"transfer": 1}, 0.1
+        self.configure(scrub_period_s=3600.0, quota_backend_bytes=0, feature_gates="")
+        if has_one_down:
+            self.configure(snapshot_count=100_000)
+            self._world.limits = replace(self._world.limits, log_age_s=3600.0)
+
     def disk_speed(self) -> DiskSpeed:
         """Return a random speed for one machine's disk."""
         rng = self._world.rng
         if self._world.is_healed:
             return INSTANT_DISK
-        if self.only_resets:
+        if self.only_resets or self._world.has_divergence:
             return DiskSpeed(0.5, 0.001, 0.0)
         at_once = 0.0 if self.only_pauses else rng.choice((0.0, 0.5, 0.95))
         return DiskSpeed(at_once, rng.choice((0.001, 0.01, 0.05)), rng.choice((0.0, 0.01, 0.05)))

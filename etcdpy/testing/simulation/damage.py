@@ -90,6 +90,7 @@ class DamageOperator(Operator):
         elif rng.random() < 0.2:  # the damage is then found without a cache, or at the start
             self._faults.crash(machine, rng.random())
         machine.database.was_damaged = True
+        self._world.ever_damaged.add(machine.id)
         self._counts[machine.id] += 1
         self._world.trace("damage", machine.name, kind, machine.database.originals)
         self._world.events.update([f"damage: {kind}", f"damage: {role}"])
@@ -141,11 +142,21 @@ def is_damaged(machine: Machine) -> bool:
     database, process = machine.database, machine.process
     if process is None:
         return database.was_damaged
-    return bool(database.originals) or process.member.state.damage.is_found
+    return bool(database.originals) or not process.member.state.damage.is_healthy
 
 
 def check_no_false_alarm(machine: Machine) -> None:
-    """Check that a member reports damage only in a database that was damaged."""
-    process = machine.process
-    if process is not None and process.member.state.damage.is_found and not machine.database.was_damaged:
-        raise Violation(f"{machine.name} is intact, but reports {process.member.state.damage.findings}")
+    """Check that a member reports damage or a disagreement only if a fault has caused one."""
+    if machine.process is None:
+        return
+    damage, hit = machine.process.member.state.damage, machine.world.ever_damaged
+    if damage.is_found and not machine.database.was_damaged:
+        raise Violation(f"{machine.name} is intact, but reports {damage.findings}")
+    if (
+        damage.opponents
+        and machine.id not in hit
+        and (damage.is_outvoted or not hit.issuperset(damage.opponents))
+    ):
+        raise Violation(
+            f"{machine.name} is right, but disagrees with {[f'{one:x}' for one in damage.opponents]}"
+        )

@@ -26,6 +26,7 @@ class Database:
 
     Attributes:
         was_damaged: a fault has hit this database, even if the damaged rows have been compacted since.
+        is_faulty: a fault that the member does not notice has hit it, so its records may be wrong.
         is_unreadable: opening the database fails.
         originals: the rows that a fault has changed or removed, by bucket and key, as they were before.
     """
@@ -36,7 +37,7 @@ class Database:
         self.term = 0
         self.digest = 0
         self.live_bytes = self.peak_bytes = 0
-        self.was_damaged = self.is_unreadable = False
+        self.was_damaged = self.is_faulty = self.is_unreadable = False
         self.originals: dict[tuple[int, bytes], bytes] = {}
 
     def copy(self) -> Database:

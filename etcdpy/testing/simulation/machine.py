@@ -106,6 +106,8 @@ class World:
         rows_max: maximum rows per scheduler step. If less than `ROWS_MAX`, steps are randomly delayed.
         delayed_share: the fraction of events after which a process delays its pending callbacks.
         on_start: called with each new process before it runs.
+        has_divergence: one member may go wrong without noticing (see `divergence`).
+        ever_damaged: the members whose database has been hit by a fault.
         is_healed: the run is ending. No more faults occur, and clients and operators make no more changes.
     """
 
@@ -121,6 +123,8 @@ class World:
     rows_max: int = ROWS_MAX
     delayed_share: float = 0.1
     on_start: Callable[[Process], None] = lambda process: None
+    has_divergence: bool = False
+    ever_damaged: set[int] = field(default_factory=set)
     is_healed: bool = False
 
     @property
@@ -136,7 +140,7 @@ class World:
         is_frozen = cpu.starved_until <= self.clock.now < cpu.paused_until
         if process is None or is_frozen or process.member.is_learner or process.api.guard.refusal:
             return None
-        return process
+        return None if machine.database.is_faulty else process
 
 
 class CheckedMember(Member):
@@ -224,6 +228,8 @@ class Machine:
         self.database = Database()
         self.damaged_database: Database | None = None
         """The database that the latest repair has replaced."""
+        self.differing_databases: list[Database] = []
+        """The replaced databases that differed from another member's."""
         self.received: dict[int, Database] = {}
         """Databases received with snapshots, by index. Each is stored before its message is handled."""
         self.process: Process | None = None
@@ -294,7 +300,10 @@ class SimDatabases:
             raise BackendCorrupt("the database is unreadable")
         process = self._process
         process.backend = backend = MemoryBackend(
-            self._machine.database, process.flush_later, process.world.store_checker.record
+            self._machine.database,
+            process.flush_later,
+            process.world.store_checker.record,
+            digests_records=not process.world.has_divergence,
         )
         process.covered_index = backend.consistent_index
         return cast("Backend", backend)
@@ -311,6 +320,13 @@ class SimDatabases:
     def keep_damaged(self) -> None:
         self._machine.world.events["repair"] += 1
         self._machine.damaged_database = self._machine.database
+
+    def keep_differing(self, index: int) -> None:
+        self._machine.world.events["kept a database that differed"] += 1
+        self._machine.differing_databases.append(self._machine.database)
+
+    def give_up(self, backend: Backend) -> None:
+        self._machine.database = Database()
 
     def drop_damaged(self) -> None:
         self._machine.damaged_database = None
@@ -439,7 +455,8 @@ class Process:
         def committed(_: object) -> None:
             if self.alive and not self.loop.maybe_postpone(committed):
                 self.loop.run_event(self.member.run, commit)
-                self.world.store_checker.flushed(self.machine.id, self.machine.database)
+                if not self.machine.database.is_faulty:
+                    self.world.store_checker.flushed(self.machine.id, self.machine.database)
 
         self.world.clock.later(0.002 + 0.05 * self.world.rng.random(), committed)
 
@@ -557,7 +574,7 @@ class Process:
         """Compare this member's store with the stores of other members at the same applied index."""
         member, backend = self.member, self.backend
         # Skip entries that are replayed after a restart, because the database is already ahead of them.
-        if member.applied_index >= self.covered_index:
+        if member.applied_index >= self.covered_index and not self.machine.database.is_faulty:
             self.world.store_checker.applied(
                 member.member_id, member.applied_index, member.state.store.revision, backend.digest
             )

@@ -8,16 +8,21 @@ from __future__ import annotations
 import marshal
 from dataclasses import replace
 from io import BytesIO
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from etcdpy.api.peer.local_member import LocalMember
 from etcdpy.api.v2.extension import V2Extension
+from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import LeaseKeepAliveRequest
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.snapshots import BadSnapshot, describe
+from etcdpy.state.mvcc.key_counts import KeyCounts
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, depth_of, encode_entry, link
+from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone
 from etcdpy.storage.backend import Bucket, DamagedRecord
 from etcdpy.storage.backend.checksums import record_sum
+from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.database import Database
 
 if TYPE_CHECKING:
@@ -26,7 +31,7 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Message
     from etcdpy.server.origin import Lineage
     from etcdpy.server.peer_api import Respond
-    from etcdpy.storage.backend import BackendError
+    from etcdpy.storage.backend import Backend, BackendError
     from etcdpy.testing.simulation.machine import Process
 
 # Later marshal formats depend on reference counts, which would make the snapshot size nondeterministic.
@@ -77,17 +82,41 @@ class _OutgoingDatabase(BytesIO):
 
     records_page = 0
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, rows_max: int) -> None:
         sent = database.copy()
-        sent.buckets[Bucket.SUMS].clear()
         for (bucket, key), original in database.originals.items():
             if bucket != Bucket.KEY:
                 sent.buckets[bucket][key] = original
+        if database.is_faulty:
+            _rebuild_index(sent, rows_max)
+        sent.buckets[Bucket.SUMS].clear()
         super().__init__(marshal.dumps(vars(sent), MARSHAL_VERSION))
         self.size_bytes = len(self.getvalue())
 
     async def read(self, size: int, /) -> bytes:  # type: ignore[override]
         return super().read(min(size, SNAPSHOT_PIECE_BYTES))
+
+
+def _rebuild_index(database: Database, rows_max: int) -> None:
+    """Derive INDEX, LINKS and COUNTS from the records, because writes may have passed their damage on."""
+    for bucket in (Bucket.INDEX, Bucket.LINKS, Bucket.COUNTS):
+        database.buckets[bucket].clear()
+    memory = MemoryBackend(database, lambda _: None, lambda *_: None)
+    backend = cast("Backend", memory)
+    counts = KeyCounts(backend, 2 * rows_max)
+    for record, data in sorted(database.buckets[Bucket.KEY].items()):
+        kv, revision = KeyValue.FromString(data), record[:REVISION_BYTES]
+        old = backend.get(Bucket.INDEX, kv.key)
+        depth = 1 if old is None else depth_of(backend, old) + 1
+        if old is not None:
+            link(backend, revision, old, depth)
+        was_live, is_live = old is not None and len(old) != TOMBSTONE_BYTES, not is_tombstone(record)
+        entry = encode_entry(revision, kv.create_revision, kv.version, kv.lease, depth) if is_live else record
+        backend.put(Bucket.INDEX, kv.key, entry)
+        if is_live != was_live:
+            (counts.add if is_live else counts.remove)(kv.key)
+    for bucket in (Bucket.INDEX, Bucket.LINKS, Bucket.COUNTS):
+        database.buckets[bucket] = dict(memory.items(bucket))
 
 
 class SimLocalMember(LocalMember):
@@ -125,9 +154,8 @@ class SimLocalMember(LocalMember):
         self.renewed_at.update(dict.fromkeys(lease_ids, self._world.clock.now))
         return answered
 
-    async def open_snapshot(self, message: Message) -> tuple[Message, _OutgoingDatabase]:
+    async def _create_snapshot(self, message: Message) -> tuple[Message, _OutgoingDatabase]:
         """Return a snapshot of the current state instead of Raft's older one, as the real server does."""
-        self._runtime.background.transfers.running += 1
         backend, flushed = self._process.backend, self._process.loop.create_future()
 
         def take_view(error: BackendError | None) -> None:
@@ -141,7 +169,9 @@ class SimLocalMember(LocalMember):
                     self.member.report_damage(damage)
             if error is None and not self.member.state.damage.is_found:
                 head = describe(view, V2Extension)[0]
-                flushed.set_result((head, _OutgoingDatabase(self._process.machine.database)))
+                flushed.set_result(
+                    (head, _OutgoingDatabase(self._process.machine.database, self._world.rows_max))
+                )
             else:
                 flushed.set_exception(OSError(str(error or "the database is damaged")))
 

@@ -26,6 +26,7 @@ from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violat
 from etcdpy.testing.simulation.clients import CallHistory, GroupClient, KeyClient, Workload
 from etcdpy.testing.simulation.clock import SimClock
 from etcdpy.testing.simulation.conditions import INSTANT_DISK, Conditions
+from etcdpy.testing.simulation.divergence import DivergenceOperator
 from etcdpy.testing.simulation.faults import Faults
 from etcdpy.testing.simulation.leases import LeaseClient
 from etcdpy.testing.simulation.linearizability import check_history
@@ -48,6 +49,8 @@ LEASE_CLIENTS = 4
 BACKUP_SEEDS = 11
 # The last four of every 13 seeds damage databases.
 DAMAGE_SEEDS, FIRST_DAMAGE_SEED = 13, 9
+# In the last three of every 17 seeds one member goes wrong. In a third of these runs, another one is down.
+DIVERGENCE_SEEDS, FIRST_DIVERGENCE_SEED = 17, 14
 
 
 class Failed(Exception):
@@ -66,12 +69,17 @@ class Simulator:
     """One simulation run. `run(turns)` raises `Failed` if an invariant is violated."""
 
     def __init__(
-        self, seed: int, members: int = 3, *, has_backup: bool = False, has_damage: bool = False
+        self,
+        seed: int,
+        members: int = 3,
+        *,
+        has_backup: bool = False,
+        has_damage: bool = False,
+        has_divergence: bool = False,
     ) -> None:
         self.seed = seed
         self.size = members
         self.turn = 0
-        self.undecided_keys = 0
         self.rng = rng = random.Random(seed * 16 + members)
         self.clock = SimClock()
         self.network = SimNetwork(self.clock, rng, Counter())
@@ -84,9 +92,15 @@ class Simulator:
         )
         self.world = World(self.clock, rng, self.network, self.raft_checker, StoreChecker(), self._note)
         self._conditions = conditions = Conditions(self.world, seed)
+        has_divergence = has_divergence or (
+            seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not has_backup and not has_damage
+        )
+        has_one_down = seed // DIVERGENCE_SEEDS % 3 == 2
+        if has_divergence:
+            conditions.choose_divergence(has_one_down=has_one_down)
         self.faults = Faults(self.world, conditions, members)
         self._backups: backups.SimBackups | None = None
-        if has_backup or seed % BACKUP_SEEDS == BACKUP_SEEDS // 2:
+        if has_backup or (seed % BACKUP_SEEDS == BACKUP_SEEDS // 2 and not has_divergence):
             self._backups = backups.SimBackups(self.world, seed)
             self._backups.add_faults()
             conditions.configure(backup_interval_s=backups.INTERVAL_S)
@@ -97,7 +111,11 @@ class Simulator:
             self._make_machine(cluster, cluster.local.name, "new")
         self.history = CallHistory(self.world.store_checker)
         self._make_clients()
-        if has_damage or seed % DAMAGE_SEEDS >= FIRST_DAMAGE_SEED:
+        self._divergence: DivergenceOperator | None = None
+        if has_divergence:
+            self._divergence = DivergenceOperator(self.world, self.faults, has_one_down=has_one_down)
+            self.operators.append(self._divergence)
+        elif has_damage or seed % DAMAGE_SEEDS >= FIRST_DAMAGE_SEED:
             self.operators.append(damage.DamageOperator(self.world, self.faults))
 
     def _make_clients(self) -> None:
@@ -246,6 +264,10 @@ class Simulator:
         members = [process.member for process in processes if process is not None]
         if len(members) != len(processes) or any(map(damage.is_damaged, self.machines.values())):
             return False
+        if any(member.state.damage.opponents for member in members):
+            return False
+        if self._divergence is not None and not all(map(_has_compared, filter(None, processes))):
+            return False
         revisions = {member.state.store.revision for member in members}
         revisions |= {one.last_revision for one in self.watchers if one.last_revision > 1 or revisions != {1}}
         nodes = [member.node for member in members]
@@ -264,7 +286,7 @@ class Simulator:
 
     def _positions(self) -> list[str]:
         return [
-            f"{machine.name} {process.node.status()} {process.member.state.damage.findings}"
+            f"{machine.name} {process.node.status()} {vars(process.member.state.damage)}"
             if (process := machine.process)
             else f"{machine.name} down"
             for machine in self.machines.values()
@@ -283,6 +305,8 @@ class Simulator:
             alarms = process.member.state.alarms.list()
             if any(alarm.alarm != NOSPACE or not machine.config.quota_backend_bytes for alarm in alarms):
                 raise Violation(f"{machine.name} has raised {alarms}")
+            if self._divergence is not None:
+                self._divergence.check_keys(machine)
             self.history_operator.hash(process)
             contents.append(dict(process.member.state.backend.items(Bucket.KEY)))
             if contents[-1] != contents[0]:
@@ -290,10 +314,21 @@ class Simulator:
         if self._backups is not None:
             self._backups.check()
         self.history.check_written_once()
-        key, self.undecided_keys = check_history(self.history.calls)
+        key, undecided = check_history(self.history.calls)
         if key is not None:
             calls = [call for call in self.history.calls if call.key == key]
             raise Violation(f"the {len(calls)} calls on {key!r} cannot be put in order")
+        if undecided:
+            raise Violation(f"it cannot be decided whether the calls on {undecided} keys are linearizable")
+
+
+def _has_compared(process: Process) -> bool:
+    """Return whether a member has compared everything that it has applied with all of its peers."""
+    comparison = process.runtime.background.comparison
+    return all(
+        not peer.needs_whole and peer.compared_index == comparison.trail.applied
+        for peer in comparison.connected_peers()
+    )
 
 
 def _must_clear_alarm(processes: list[Process]) -> bool:

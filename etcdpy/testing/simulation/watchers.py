@@ -45,21 +45,31 @@ class WatchClient:
         process, watcher = self._process, self._watcher
         if process is None or watcher is None or not process.alive:
             self._begin()
-        elif self._rng.random() < MOVES:
+        elif self._rng.random() < MOVES or process.machine.database.is_faulty:
             process.member.state.hub.cancel(watcher)
             self._begin()
         self._clock.later(0.1 + 0.5 * self._rng.random(), self.check_member)
 
     def _begin(self) -> None:
         self._process, self._watcher = self._rng.choice(list(self._world.machines.values())).process, None
-        if self._process is not None and not self._process.api.guard.refusal:
+        if (
+            self._process is not None
+            and not self._process.api.guard.refusal
+            and not self._is_at_faulty_member
+        ):
             hub = self._process.member.state.hub
             self._watcher = hub.watch(ALL_KEYS, ALL_KEYS, self.last_revision + 1, watch_id=1, sink=self)
+
+    @property
+    def _is_at_faulty_member(self) -> bool:
+        return self._process is not None and self._process.machine.database.is_faulty
 
     # The `WatchSink` interface.
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Check each delivered event, or randomly reject the delivery to simulate backpressure."""
+        if self._is_at_faulty_member:
+            return True
         if self._rng.random() < self._refusals:
             self._clock.later(0.2 * self._rng.random(), self._resume, self._process)
             return False
@@ -91,10 +101,12 @@ class WatchClient:
 
     def compacted(self, watcher: Watcher, compact_revision: int) -> None:
         """Check that the compaction really overtook the watch, then continue from the compacted revision."""
+        self._watcher = None
+        if self._is_at_faulty_member:
+            return
         if self.last_revision + 1 >= compact_revision:
             raise Violation(f"a watcher at {self.last_revision} got a compaction at {compact_revision}")
         self.last_revision = compact_revision - 1
-        self._watcher = None
 
     def unreadable(self, watcher: Watcher, error: Exception) -> None:
         """Continue from the same revision later, because the member's database is damaged."""
@@ -102,5 +114,5 @@ class WatchClient:
 
     def progress(self, watcher: Watcher, revision: int) -> None:
         """Check that all events up to this revision have arrived."""
-        if revision > self.last_revision:
+        if revision > self.last_revision and not self._is_at_faulty_member:
             raise Violation(f"a watcher at {self.last_revision} got a progress notification for {revision}")

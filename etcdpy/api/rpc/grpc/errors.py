@@ -190,6 +190,11 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     ),
     errors.Corrupt: (Code.DATA_LOSS, "etcdserver: corrupt cluster"),
     errors.Damaged: (_UNAVAILABLE, "etcdserver: this member's database is damaged; use another member"),
+    errors.Outvoted: (
+        _UNAVAILABLE,
+        "etcdserver: this member's data differs from the majority's; use another member",
+    ),
+    errors.FlushStalled: (_UNAVAILABLE, "etcdserver: the database's flush has stalled; use another member"),
     errors.CallerCanceled: (Code.CANCELED, "context canceled"),
     errors.CallerDeadline: (Code.DEADLINE_EXCEEDED, "context deadline exceeded"),
     errors.ProposalDropped: (_UNKNOWN, "raft proposal dropped"),

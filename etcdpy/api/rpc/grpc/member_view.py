@@ -66,7 +66,7 @@ class RoutedMember(Protocol):
 
     @property
     def is_damaged(self) -> bool:
-        """Whether damage has been found in the database. Only then can `guard` refuse a request."""
+        """Whether the database is damaged, outvoted or stalled. Only then can `guard` refuse a request."""
 
     @property
     def guard(self) -> Guard:

@@ -169,7 +169,8 @@ class Router:
     @property
     def sends_clients_away(self) -> bool:
         """Whether calls are refused in a way that ends their connections (`rpc.port.redirection`)."""
-        return isinstance(self._member.guard.refusal, Damaged)
+        guard = self._member.guard
+        return isinstance(guard.refusal, Damaged) or guard.write_refusal is not None
 
     @property
     def paths(self) -> list[str]:

@@ -16,7 +16,7 @@ from etcdpy.foundation.metrics import Family, labels
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import allow_method, error_response
 from etcdpy.server.apply.alarms import CORRUPT, name_of
-from etcdpy.server.errors import ServerError
+from etcdpy.server.errors import FlushStalled, ServerError
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 
@@ -114,6 +114,8 @@ class HealthEndpoints:
                 return f"ALARM {'UNKNOWN' if name.isdigit() else name}"
         if not serializable and self._damage():
             return f"DAMAGED: {self._damage()}"
+        if not serializable and self._member.guard.is_stalled:
+            return "FLUSH STALLED"
         if not serializable and self._member.refusal:
             return f"HISTORY MISMATCH: {self._member.refusal}"
         if not serializable and not self._member.leader_id:
@@ -173,6 +175,10 @@ class HealthEndpoints:
         member, arrived = self._member, self._member.clock()
         if member.refusal or self._damage():
             return member.refusal or self._damage()
+        if (
+            member.guard.is_stalled
+        ):  # the list of checks is etcd's, and this one stands for "can serve clients"
+            return to_rpc_error(FlushStalled()).message
         error: Exception | None = await result_of(member.confirm_read)
         if error is not None:
             member.metrics.requests.observe("range", member.clock() - arrived, success=False)

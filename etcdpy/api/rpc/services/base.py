@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from mypy_extensions import mypyc_attr
 
+from etcdpy.api.rpc.grpc.errors import Unprocessed
 from etcdpy.api.rpc.grpc.permissions import auth_info, may_delete
 from etcdpy.api.rpc.grpc.request_decoding import encode_canonical
 from etcdpy.proto.wire.responses import HeaderEncoder
@@ -52,7 +53,15 @@ class Service:
             kind: the request's field in InternalRaftRequest.
             done: called with the result; by default the result is sent to the caller.
         """
-        self.propose_canonical(call, kind, encode_canonical(request), done)
+        if not self.refuses_write(call):
+            self.propose_canonical(call, kind, encode_canonical(request), done)
+
+    def refuses_write(self, call: Call) -> bool:
+        """Fail a call and return True if it would only wait for a stalled flush."""
+        refusal = self._member.guard.write_refusal if self._member.is_damaged else None
+        if refusal is not None:
+            call.fail(Unprocessed(refusal, ends_connection=True))
+        return refusal is not None
 
     def propose_canonical(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
         """Propose a serialized request. It must be in canonical form (`rpc.grpc.request_decoding`)."""

@@ -74,6 +74,6 @@ class Health:
         return self._status().SerializeToString()
 
     def _status(self) -> HealthCheckResponse:
-        is_serving = self._is_serving and self._guard.refusal is None
+        is_serving = self._is_serving and self._guard.refusal is None and self._guard.write_refusal is None
         status = HealthCheckResponse.SERVING if is_serving else HealthCheckResponse.NOT_SERVING
         return HealthCheckResponse(status=status)

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.wire.kv_requests import Operation
+    from etcdpy.proto.wire.kv_requests import DecodedTxn, Operation
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.proposals import Done, Result
 
@@ -152,7 +152,7 @@ class KV(Service):
         decoded = fast_decode_txn(data)
         if decoded is not None and member.config.max_txn_ops >= COMPARES_MAX:
             self._check_space(decoded)
-            if member.is_damaged or decoded.compares_values:
+            if member.is_damaged or decoded.compares_values or self._compares_bad_entry(decoded):
                 self._propose_reading(call, "txn", decoded, data)
             else:
                 self.propose_canonical(call, "txn", data)
@@ -169,21 +169,27 @@ class KV(Service):
             done = partial(self._send_txn_result, call)
             self._propose_reading(call, "txn", txn, encode_canonical(request), done)
 
+    def _compares_bad_entry(self, request: DecodedTxn) -> bool:
+        """Return whether `Guard.check_request` would find a wrong index entry that applying would trust."""
+        store = self._member.state.store
+        if not store.checks_compares:
+            for compare in request.compares():
+                if store.has_bad_entry(compare.key):
+                    return True
+        return False
+
     def _propose_reading(
         self, call: Call, kind: str, request: Operation, data: bytes, done: Done | None = None
     ) -> None:
         """Propose a write. The last copy first checks that it can read what the write needs."""
         member = self._member
+        if self.refuses_write(call):
+            return
         if member.guard.checks_writes:
-            values, others, written = ranges_read(request)
-            # A request without permission reads nothing when it is applied, and must learn nothing here.
-            if (values or member.is_damaged) and may_write(member, call, request):
-                if member.is_damaged:
-                    member.guard.check_keys(values + others)
-                propose = partial(self.propose_canonical, call, kind, data, done)
-                member.guard.check_write(values, others + written, partial(run_read, call, propose))
-                return
-        self.propose_canonical(call, kind, data, done)
+            propose = partial(run_read, call, partial(self.propose_canonical, call, kind, data, done))
+            member.guard.check_request(request, partial(may_write, member, call, request), propose)
+        else:
+            self.propose_canonical(call, kind, data, done)
 
     def _check_space(self, request: SizedRequest) -> None:
         if not self._member.has_space(request):

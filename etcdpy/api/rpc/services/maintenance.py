@@ -57,7 +57,8 @@ class Maintenance(Service):
             Method(service + "Status", Kind.UNARY, self.status, OnLearner.ALWAYS, while_damaged=True),
             Method(service + "Defragment", Kind.UNARY, self.defragment),
             Method(service + "Hash", Kind.UNARY, self.hash),
-            Method(service + "HashKV", Kind.UNARY, self.hash_kv),
+            # An outvoted member gives its hash, so that the operator can compare. A damaged one gives none.
+            Method(service + "HashKV", Kind.UNARY, self.hash_kv, while_damaged=True),
             Method(service + "Snapshot", Kind.SERVER_STREAM, self.snapshot, OnLearner.ALWAYS),
             Method(service + "MoveLeader", Kind.UNARY, self.move_leader, while_damaged=True),
             Method(service + "Downgrade", Kind.UNARY, self.downgrade),
@@ -75,13 +76,13 @@ class Maintenance(Service):
         if request.action == AlarmRequest.ACTIVATE and request.alarm not in AlarmType.values():
             raise RpcError(Code.INVALID_ARGUMENT, UNKNOWN_ALARM)  # would crash the Go members of the cluster
         member = self._member
-        if not member.guard.is_halted:
-            self.propose(call, "alarm", request)
-        elif request.action == AlarmRequest.GET:  # no entry is applied, so list the alarms that are known
-            alarms = member.state.alarms.list(request.alarm)
+        if request.action == AlarmRequest.GET and (member.guard.is_halted or member.guard.is_stalled):
+            alarms = member.state.alarms.list(request.alarm)  # a proposal would not be applied
             self.respond(call, AlarmResponse(alarms=alarms), member.state.store.revision)
-        else:
+        elif member.guard.is_halted:
             member.guard.check_serving()
+        else:
+            self.propose(call, "alarm", request)
 
     def status(self, call: Call, data: bytes) -> None:
         """Respond with the status of this member."""

@@ -99,7 +99,7 @@ class RangeCall:
         call, state = self._call, self._member.state
         if state.auth.is_enabled:
             check_read(self._member, call, self._key)
-        if state.damage.is_found:
+        if not state.damage.is_healthy:
             self._member.guard.check_keys([(self._key, b"")])
         store = state.store
         header = self._service.header(store.revision)

@@ -176,6 +176,8 @@ class Bases:
 
     async def _open(self) -> tuple[BaseReader, BaseState]:
         environment, backlog = self._environment, self._backlog
+        if environment.member.state.damage.is_disputed:
+            raise BackupError("this member's data differs from a peer's, and no majority confirms it")
         anchor, asked_ns = backlog.anchor(), environment.platform.unix_ns()
         try:
             reader = await environment.wait(environment.open_snapshot)

@@ -1,0 +1,20 @@
+"""Members compare their keys with each other, so that one that has gone wrong is noticed and not copied.
+
+A member cannot see all of its own faults: after a stale page, bad memory or a bug it writes wrong records
+with right checksums. Nothing of a comparison goes into the Raft log.
+
+    trail         the revision and a running digest after each applied entry; these are compared every second
+    sum_scans     a digest of all stored checksums, for what was applied before a start or a snapshot
+    hashes        HashKV, for etcd, for earlier releases, and where the checksums cannot be compared
+    comparison    the task that runs these comparisons
+    standing      what follows from their results: stepping aside, an urgent scrub, and who may repair whom
+    disagreement  the known differences, their file, and the rules that count a majority
+    copies        whether a member may send its database
+
+The invariants are:
+
+- A comparison that cannot be made, or gets no answer, has no result. It is never unequal.
+- A difference deletes nothing. It ends only if all records are equal, or if a database or a member is gone.
+- A member steps aside only if a majority of the voters agree with each other and contradict it.
+- A member that differs is replaced only if damage of its own explains the difference. Its file is kept.
+"""

@@ -1,0 +1,402 @@
+"""Compares this member's data with that of its peers.
+
+While entries are applied, a member asks each peer once a second for its mark at a common index. The first
+marks of two epochs only show how far apart the running digests are. What was applied before them is covered
+by one *whole* comparison, which the member that has started or received a database begins. After that, equal
+marks prove that all records are still equal.
+
+Marks cover what a member has applied, which bad memory can change before it is stored. So the stored
+checksums of the latest revisions are compared too: when the writes pause, and otherwise every few seconds.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.server.agreement.disagreement import Difference, Disagreement
+from etcdpy.server.agreement.hashes import HashRound
+from etcdpy.server.agreement.standing import Standing
+from etcdpy.server.agreement.sum_scans import SumScans
+from etcdpy.server.agreement.trail import Trail
+from etcdpy.server.comparison_messages import Answer, Found, Question, Report, Span
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from etcdpy.server.agreement.hashes import ComputeHash
+    from etcdpy.server.comparison_messages import Mark, Sums
+    from etcdpy.server.member import Member
+    from etcdpy.server.peers import Peers
+    from etcdpy.server.platform import Platform
+
+    Done = Callable[[], None]
+
+INTERVAL_S: Final = 1.0
+# A whole comparison that has not shown equal records is repeated. The pause doubles up to the first limit,
+# and is longer for a large database, so that on average it is not read faster than the second.
+WHOLE_PAUSE_S_MAX: Final = 16.0
+WHOLE_BYTES_PER_S: Final = 10 << 20
+# At higher rates of writes, the stored checksums are only sampled. Reading them all would cost a follower
+# several percent of its CPU time.
+STORED_REVISIONS_MAX: Final = 256
+STORED_INTERVAL_S: Final = 10.0
+
+
+@dataclass(slots=True, eq=False)
+class Peer:
+    """The comparison with one peer, since this member's database was opened.
+
+    Attributes:
+        answer: its latest answer, or None if the latest question got none.
+        connected_at: when the connection was opened on which it answered. Another release may follow.
+        mark: this member's mark at the latest index that was compared, in the peer's `epoch`.
+        offset: the difference between the two running digests there. It changes only if a member errs.
+        proven_at: when a whole comparison in this epoch was equal, if all marks since have been equal too.
+        needs_whole: no whole comparison has had a result yet. The next one may begin at `whole_at`.
+        stored_revision: the stored checksums were last compared up to this revision, at `stored_at`.
+    """
+
+    id: int
+    answer: Answer | None = None
+    connected_at: float | None = None
+    epoch: int = 0
+    mark: Mark | None = None
+    offset: int = 0
+    is_level: bool = False  # whether the revisions were equal at `mark`
+    proven_at: float = -math.inf
+    needs_whole: bool = True
+    whole_at: float = 0.0
+    pause_s: float = INTERVAL_S
+    stored_revision: int = 0
+    stored_at: float = 0.0
+    is_asked: bool = False
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether it runs etcd or an earlier release, which can be compared only by HashKV."""
+        return self.answer is not None and self.answer.report is None
+
+    @property
+    def is_proven(self) -> bool:
+        return self.proven_at > -math.inf
+
+    @property
+    def compared_index(self) -> int:
+        return 0 if self.mark is None else self.mark.applied
+
+
+class _Gathering:
+    """Calls `done` when the work for each of some peers has ended."""
+
+    def __init__(self, peers: list[Peer], done: Done) -> None:
+        self.left = list(peers)
+        self._done = done
+
+    def end(self, peer: Peer) -> None:
+        if peer in self.left:
+            self.left.remove(peer)
+            if not self.left:
+                self._done()
+
+
+class Comparison:
+    """The comparison task of one member. `CommittedEntries` adds to its `trail`."""
+
+    def __init__(
+        self,
+        member: Member,
+        peers: Peers,
+        platform: Platform,
+        snap_dir: Path,
+        hash_kv: ComputeHash,
+        scrub: Callable[[Done], None],
+    ) -> None:
+        self._member = member
+        self._connections = peers.transport
+        self._calls = peers.calls
+        self._platform = platform
+        self._hash_kv = hash_kv
+        self._scans = SumScans(member, platform.loop)
+        self.trail = Trail(platform.unix_ns(), member.state.backend.consistent_index, member.state.store)
+        stored = Disagreement(platform.files, snap_dir, member.log)
+        self.standing = Standing(member, stored, scrub, lambda: self.trail.applied)
+        self._peers: dict[int, Peer] = {}
+        self._gatherings: list[_Gathering] = []
+        self._poll_at = 0.0
+        self._is_comparing_whole = False
+
+    def begin_epoch(self) -> Trail:
+        """Continue with a new database, before any entry is applied to it. Return its trail."""
+        state, epoch = self._member.state, max(self._platform.unix_ns(), self.trail.epoch + 1)
+        self.trail = Trail(epoch, state.backend.consistent_index, state.store)
+        self._peers = {}
+        self.standing.state_replaced()
+        return self.trail
+
+    def tick(self, now: float) -> None:
+        """Begin the comparisons that are due. Called once per heartbeat interval."""
+        if self._member.state.damage.opponents:
+            self.standing.update()  # so that a finding is stored at once
+        if now < self._poll_at:
+            return
+        self._poll_at = now + INTERVAL_S
+        peers = self.connected_peers()
+        self._give_up_lost(peers)
+        is_in_doubt = self.standing.is_in_doubt
+        due = [peer for peer in peers if now >= peer.whole_at and self._needs_whole(peer, is_in_doubt)]
+        if due and not self._is_comparing_whole:
+            self._is_comparing_whole = True
+            self.compare_whole(due, partial(self._pause_whole, due), uses_hashes=is_in_doubt)
+        for peer in peers:
+            if peer.is_proven and peer.id > self._member.member_id:  # one of the two is enough
+                self._maybe_compare_stored(peer, now)
+            has_news = is_in_doubt or peer.compared_index < self.trail.applied
+            if has_news and not peer.is_asked and not peer.is_foreign and self._member.state.damage.has_file:
+                self.compare_marks([peer], lambda: None)
+
+    def connected_peers(self) -> list[Peer]:
+        """Return the other members that have a connection to this one."""
+        member, connected = self._member, []
+        records = member.state.membership.members
+        self._peers = {one.id: self._peers.get(one.id) or Peer(one.id) for one in records}
+        for peer in self._peers.values():
+            since = self._connections.active_since(peer.id)
+            if since != peer.connected_at:
+                peer.answer, peer.connected_at = None, since
+            if since is not None:
+                connected.append(peer)
+        return connected
+
+    def _needs_whole(self, peer: Peer, is_in_doubt: bool) -> bool:
+        if self.standing.differs_from(peer.id):
+            return True
+        if is_in_doubt:
+            return not peer.is_proven and self.standing.needs_vote_of(peer.id)
+        return peer.needs_whole and not peer.is_foreign and not self._member.state.damage.is_halted
+
+    def _pause_whole(self, peers: list[Peer]) -> None:
+        now, reading_s = self._member.clock(), self._member.state.backend.live_bytes / WHOLE_BYTES_PER_S
+        self._is_comparing_whole = False
+        for peer in peers:
+            peer.whole_at = now + max(peer.pause_s, reading_s)
+            peer.pause_s = min(2 * peer.pause_s, WHOLE_PAUSE_S_MAX)
+
+    def _gather(self, peers: list[Peer], begin: Callable[[Peer, Done], None], done: Done) -> None:
+        if not peers:
+            done()
+            return
+        gathering = _Gathering(peers, done)
+        self._gatherings.append(gathering)
+        for peer in peers:
+            begin(peer, partial(gathering.end, peer))
+
+    def _give_up_lost(self, connected: list[Peer]) -> None:
+        """Stop waiting for peers that have gone. A scan has a long timeout, because it may be large."""
+        gatherings, self._gatherings = self._gatherings, []
+        for gathering in gatherings:
+            for peer in [one for one in gathering.left if one not in connected]:
+                gathering.end(peer)
+        self._gatherings += [gathering for gathering in gatherings if gathering.left]
+
+    def _is_current(self, peer: Peer) -> bool:
+        """Return False if a result is late: the database was replaced, or the peer was removed."""
+        return self._peers.get(peer.id) is peer and not self._member.is_stopped
+
+    # Answering.
+
+    def answer(self, question: Question, done: Callable[[Answer], None]) -> None:
+        """Answer a peer's question."""
+        self._hear(question.report)
+        trail = self.trail
+
+        def scanned(sums: Sums | None) -> None:
+            has_marks = self._member.state.damage.has_file
+            mark = trail.mark(min(question.report.applied, trail.applied)) if has_marks else None
+            done(Answer(self.standing.own_report(), trail.epoch, mark, sums))
+
+        if question.span is None:
+            scanned(None)
+        else:
+            self._scans.scan(question.span, scanned)
+
+    def _hear(self, report: Report) -> None:
+        differed = self.standing.differs_from(report.member_id)
+        self.standing.heard(report)
+        peer = self._peers.get(report.member_id)
+        if peer is not None and self.standing.differs_from(peer.id) and not differed:
+            peer.whole_at, peer.pause_s = 0.0, INTERVAL_S
+
+    # Marks.
+
+    def compare_marks(self, peers: list[Peer], done: Done) -> None:
+        """Compare the latest marks that this member has in common with some peers."""
+        self._gather(peers, self._ask_for_mark, done)
+
+    def _ask_for_mark(self, peer: Peer, done: Done) -> None:
+        def answered(answer: Answer | None) -> None:
+            peer.is_asked, peer.answer = False, answer
+            if answer is not None and self._is_current(peer):
+                self._compare_mark(peer, answer)
+            done()
+
+        peer.is_asked = True
+        self._calls.compare(peer.id, Question(self.standing.own_report()), answered)
+
+    def _compare_mark(self, peer: Peer, answer: Answer) -> None:
+        if answer.epoch != peer.epoch:
+            peer.epoch, peer.mark, peer.proven_at = answer.epoch, None, -math.inf
+            peer.whole_at, peer.pause_s = 0.0, INTERVAL_S
+        if answer.report is not None:
+            self._hear(answer.report)
+        theirs = answer.mark if self._member.state.damage.has_file else None
+        ours = None if theirs is None else self.trail.mark(theirs.applied)
+        if theirs is None or ours is None or ours.applied < peer.compared_index:
+            return
+        offset = ours.digest - theirs.digest
+        has_equal_records = peer.mark is None or offset == peer.offset
+        peer.mark, peer.offset, peer.is_level = ours, offset, ours.revision == theirs.revision
+        if not (peer.is_level and has_equal_records):
+            self._differs(peer, Difference(ours.applied, ours.revision))
+        elif peer.is_proven:
+            self.standing.equals(peer.id, ours.applied)
+
+    def _differs(self, peer: Peer, difference: Difference) -> None:
+        peer.proven_at, peer.needs_whole = -math.inf, False
+        self.standing.differs(peer.id, difference)
+
+    def _equals(self, peer: Peer, index: int, epoch: int) -> None:
+        """Record equal records. Marks go on from there only if they have been compared since before."""
+        if self.standing.equals(peer.id, index):
+            peer.needs_whole = False
+            if peer.mark is not None and peer.epoch == epoch:
+                peer.proven_at = self._member.clock()
+
+    # Whole comparisons.
+
+    def compare_whole(self, peers: list[Peer], done: Done, *, uses_hashes: bool, spared: int = 0) -> None:
+        """Compare all records with some peers.
+
+        Args:
+            uses_hashes: whether to read all records if the checksums give no result.
+            spared: a member for which that is of no use, because it is far behind.
+        """
+        undecided: list[Peer] = []
+        suspect: dict[Peer, Difference] = {}
+
+        def compare_sums() -> None:
+            answered = [peer for peer in peers if peer.answer is not None]
+            undecided.extend(answered)
+            level = [peer for peer in answered if peer.mark is not None and peer.is_level]
+            self._gather(level, partial(self._compare_all_sums, undecided, suspect), compare_hashes)
+
+        def compare_hashes() -> None:
+            wanted = [peer for peer in undecided if peer in suspect or (uses_hashes and peer.id != spared)]
+            self._compare_hashes(list(filter(_may_have_hash, wanted)), blame_suspects)
+
+        def blame_suspects() -> None:
+            # Only HashKV can tell a difference from records that a compaction of etcd has left behind.
+            # A damaged member has none, and must not be repaired unless that is safe.
+            for peer, difference in suspect.items():
+                is_damaged = self._member.state.damage.is_found or not _may_have_hash(peer)
+                if is_damaged and peer.answer is not None and self._is_current(peer):
+                    self._differs(peer, difference)
+            done()
+
+        self.compare_marks(peers, compare_sums)
+
+    def _compare_all_sums(
+        self, undecided: list[Peer], suspect: dict[Peer, Difference], peer: Peer, done: Done
+    ) -> None:
+        mark, epoch = peer.mark, peer.epoch
+        assert mark is not None, "no common revision"
+
+        def compared(ours: Sums | None, theirs: Sums | None) -> None:
+            if ours is None or theirs is None:
+                pass
+            elif ours.recent != theirs.recent:
+                undecided.remove(peer)
+            elif ours == theirs and ours.compacted is not None:
+                undecided.remove(peer)
+                self._equals(peer, mark.applied, epoch)
+                peer.stored_revision = mark.revision
+            elif None not in (ours.compacted, theirs.compacted):
+                suspect[peer] = Difference(mark.applied, mark.revision, is_in_checksums=True)
+            done()
+
+        span = Span(max(self._member.state.store.compact_revision, 0), mark.revision)
+        self._compare_sums(peer, mark, span, compared)
+
+    def _maybe_compare_stored(self, peer: Peer, now: float) -> None:
+        mark = peer.mark
+        assert mark is not None, "a proof without a mark"
+        floor = max(
+            peer.stored_revision,
+            mark.revision - STORED_REVISIONS_MAX,
+            self._member.state.store.compact_revision,
+        )
+        is_due = mark.applied == self.trail.applied or now >= peer.stored_at + STORED_INTERVAL_S
+        if floor < mark.revision and is_due:
+            peer.stored_revision, peer.stored_at = mark.revision, now
+            self._compare_sums(peer, mark, Span(floor, mark.revision, is_whole=False), lambda *_: None)
+
+    def _compare_sums(
+        self, peer: Peer, mark: Mark, span: Span, done: Callable[[Sums | None, Sums | None], None]
+    ) -> None:
+        """Compare the part of a span after its floor. Call `done` with the digests of both members."""
+        epoch = peer.epoch
+
+        def scanned(ours: Sums | None) -> None:
+            if ours is None or not self._is_current(peer):
+                done(None, None)
+            else:
+                question = Question(self.standing.own_report(), span)
+                self._calls.compare(peer.id, question, partial(answered, ours))
+
+        def answered(ours: Sums, answer: Answer | None) -> None:
+            is_valid = answer is not None and answer.epoch == epoch and self._is_current(peer)
+            theirs = answer.sums if answer is not None and is_valid else None
+            if theirs is not None and ours.recent != theirs.recent:
+                self._differs(peer, Difference(mark.applied, mark.revision, is_in_checksums=True))
+            done(ours, theirs)
+
+        self._scans.scan(span, scanned)
+
+    def _compare_hashes(self, peers: list[Peer], done: Done) -> None:
+        if not peers:
+            done()
+            return
+        index, epochs = self.trail.applied, {peer.id: peer.epoch if peer.mark else 0 for peer in peers}
+
+        def ended(hashed: HashRound) -> None:
+            for peer in peers:
+                theirs = hashed.hashes.get(peer.id)
+                if not self._is_current(peer):
+                    continue
+                if theirs not in (None, hashed.own) or peer.id in hashed.ahead:
+                    self._differs(peer, Difference(index, hashed.revision))
+                elif theirs is not None and hashed.is_current:
+                    self._equals(peer, index, epochs[peer.id])
+                if theirs is not None and peer.is_foreign:
+                    self.standing.heard(_foreign_report(peer.id, index, hashed.hashes))
+            done()
+
+        member_ids = [peer.id for peer in peers]
+        HashRound(self._member, self._hash_kv, self._calls, self._platform.loop, member_ids, ended).start()
+
+
+def _may_have_hash(peer: Peer) -> bool:
+    """Return whether HashKV is worth asking for: the peer is not damaged, and not known to be unlevel."""
+    report = None if peer.answer is None else peer.answer.report
+    if report is None:
+        return peer.is_foreign
+    return report.found is Found.NOTHING and (peer.mark is None or peer.is_level)
+
+
+def _foreign_report(member_id: int, index: int, hashes: dict[int, int]) -> Report:
+    """Return the report that a member of etcd would give if it had seen the hashes of a round."""
+    same = [other for other, one in hashes.items() if one == hashes[member_id] and other != member_id]
+    return Report(member_id, index, agreed=dict.fromkeys(same, index))

@@ -1,0 +1,107 @@
+"""Decides whether a member may send its database, because a copy has the faults of its source.
+
+All records are compared before the snapshot is opened, which may take a while. Afterwards, marks cover the
+entries that were applied in between.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.server.comparison_messages import Found
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.server.agreement.comparison import Comparison, Peer
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Timer
+
+    # Called with why the database must not be sent, or with "".
+    Checked = Callable[[str], None]
+
+# Equal records are not compared again for this long, so that a transfer that keeps failing stays cheap.
+PROOF_S: Final = 60.0
+# How long an open snapshot waits for peers to apply its last entry, and how often they are asked.
+LAG_S_MAX: Final = 1.0
+LAG_POLL_S: Final = 0.05
+# The quorum needs a lagging voter if nothing is committed for this many election timeouts.
+STUCK_TIMEOUTS: Final = 2
+
+
+class Recipient(NamedTuple):
+    """The member that wants a database, and whether for a repair or because Raft sends it a snapshot."""
+
+    id: int
+    is_repair: bool
+
+
+class Copies:
+    """The checks before a database is sent."""
+
+    def __init__(self, member: Member, comparison: Comparison, timer: Timer) -> None:
+        self._member = member
+        self._comparison = comparison
+        self._timer = timer
+        self._commit = 0
+        self._stuck_ticks = 0
+
+    def tick(self) -> None:
+        """Notice a leader that commits nothing. Called once per heartbeat interval."""
+        node = self._member.node
+        is_stuck = self._member.is_leader and self._commit == node.commit < node.last_index
+        self._stuck_ticks = self._stuck_ticks + 1 if is_stuck else 0
+        self._commit = node.commit
+
+    def obstacle(self, recipient: Recipient) -> str:
+        """Return why the database must not be sent, according to the comparisons so far."""
+        member = self._member
+        if member.state.damage.is_found:
+            return "the database is damaged"
+        if not recipient.is_repair and self._does_quorum_need(recipient.id):
+            return ""
+        if member.state.damage.is_disputed:
+            return "this member's data differs from a peer's, and no majority confirms it"
+        if recipient.is_repair and not self._comparison.standing.may_replace(recipient.id):
+            return "the other member's data differs, and it has found no damage that explains that"
+        return ""
+
+    def _does_quorum_need(self, member_id: int) -> bool:
+        is_stuck = self._stuck_ticks >= STUCK_TIMEOUTS * self._member.config.election_ticks
+        return is_stuck and member_id in self._member.node.conf_state.voters
+
+    def check_records(self, recipient: Recipient, done: Checked) -> None:
+        """Compare all records with the reachable members. Call this before the snapshot is opened."""
+        if obstacle := self.obstacle(recipient):
+            done(obstacle)
+            return
+        since = self._member.clock() - PROOF_S
+        peers = [one for one in self._comparison.connected_peers() if one.proven_at < since]
+        self._comparison.compare_whole(
+            peers, lambda: done(self.obstacle(recipient)), uses_hashes=True, spared=recipient.id
+        )
+
+    def check_entries(self, recipient: Recipient, index: int, done: Checked) -> None:
+        """Compare the entries up to that of an open snapshot."""
+        peers = [one for one in self._comparison.connected_peers() if not one.is_foreign]
+        self._compare_marks(peers, recipient, index, self._member.clock() + LAG_S_MAX, done)
+
+    def _compare_marks(
+        self, peers: list[Peer], recipient: Recipient, index: int, deadline: float, done: Checked
+    ) -> None:
+        def compared() -> None:
+            lagging = [peer for peer in peers if peer.id != recipient.id and _will_reach(peer, index)]
+            if lagging and self._member.clock() < deadline:
+                again = partial(self._compare_marks, lagging, recipient, index, deadline, done)
+                self._timer.call_later(LAG_POLL_S, again)
+            else:
+                done(self.obstacle(recipient))
+
+        self._comparison.compare_marks(peers, compared)
+
+
+def _will_reach(peer: Peer, index: int) -> bool:
+    """Return whether a peer is about to apply the entry at an index."""
+    report = None if peer.answer is None else peer.answer.report
+    return report is not None and report.found is Found.NOTHING and 0 < peer.compared_index < index

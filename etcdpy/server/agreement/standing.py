@@ -1,0 +1,187 @@
+"""What the comparisons have shown about this member's data, and what the member does about it."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.server.agreement.disagreement import Difference, agreed_index, explains, is_confirmed
+from etcdpy.server.comparison_messages import Found, Report
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.server.agreement.disagreement import Disagreement
+    from etcdpy.server.member import Member
+
+    Scrub = Callable[[Callable[[], None]], None]
+
+MANUAL: Final = 'see "Members that differ" in docs/operate/repair.md'
+
+
+class Standing:
+    """Collects the results of comparisons and the peers' reports, and moves the state machine accordingly.
+
+    Args:
+        scrub: begins an urgent pass of the scrubber (`Scrubber.hurry`).
+        applied: returns the index of the last entry that the database contains.
+    """
+
+    def __init__(
+        self, member: Member, stored: Disagreement, scrub: Scrub, applied: Callable[[], int]
+    ) -> None:
+        self._member = member
+        self._stored = stored
+        self._scrub = scrub
+        self._applied = applied
+        self._reports: dict[int, Report] = {}
+        self._agreed: dict[int, int] = {}
+        self._differed_at: dict[int, int] = {}  # the latest index at which each peer was seen to differ
+        for member_id, difference in stored.differences.items():
+            self._log_difference(member_id, difference)
+        if not self.is_scrubbed:
+            scrub(self._scrubbed)
+        self.update()
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether this member or a peer knows of a difference between the two."""
+        return bool(self._stored.differences) or any(map(self._is_accused_by, self._reports))
+
+    @property
+    def is_scrubbed(self) -> bool:
+        """Whether the search for a cause of each difference has ended without a result."""
+        return all(difference.is_unexplained for difference in self._stored.differences.values())
+
+    def differs_from(self, member_id: int) -> bool:
+        """Return whether this member or that peer knows of a difference between the two."""
+        return member_id in self._stored.differences or self._is_accused_by(member_id)
+
+    def needs_vote_of(self, member_id: int) -> bool:
+        """Return whether it is unknown if a peer has had this member's data since the differences."""
+        since = max((difference.applied for difference in self._stored.differences.values()), default=0)
+        own = self.own_report()
+        return agreed_index({**self._reports, own.member_id: own}, own.member_id, member_id) < since
+
+    def _is_accused_by(self, member_id: int) -> bool:
+        return member_id in self._reports and self._member.member_id in self._reports[member_id].opponents
+
+    def own_report(self) -> Report:
+        differences = self._stored.differences
+        unexplained = frozenset(member_id for member_id, one in differences.items() if one.is_unexplained)
+        found, opponents = self._found(), frozenset(differences)
+        return Report(self._member.member_id, self._applied(), found, opponents, unexplained, self._agreed)
+
+    def _found(self) -> Found:
+        damage = self._member.state.damage
+        if not damage.has_file:
+            return Found.INDEX if self._stored.has_bad_index else Found.FILE
+        if not all(finding.is_record for finding in damage.findings):
+            return Found.INDEX
+        return Found.RECORDS if damage.is_found else Found.NOTHING
+
+    # Results.
+
+    def heard(self, report: Report) -> None:
+        """Record a peer's latest report."""
+        differed = self.differs_from(report.member_id)
+        self._reports[report.member_id] = report
+        if self.differs_from(report.member_id) and not differed:
+            self._scrub(self._scrubbed)
+        self.update()
+
+    def differs(self, member_id: int, difference: Difference) -> None:
+        """Record that a peer's data differs."""
+        self._agreed.pop(member_id, None)
+        self._differed_at[member_id] = max(difference.applied, self._differed_at.get(member_id, 0))
+        known = self._stored.differences.setdefault(member_id, difference)
+        known.is_in_checksums &= difference.is_in_checksums
+        if known is difference:
+            self._log_difference(member_id, difference)
+            self._scrub(self._scrubbed)
+        self.update()
+
+    def equals(self, member_id: int, index: int) -> bool:
+        """Record that all records of a peer were equal at an index. Return False if they differed later."""
+        known = self._stored.differences.get(member_id)
+        if index < max(self._differed_at.get(member_id, 0), known.applied if known else 0):
+            return False
+        self._agreed[member_id] = max(index, self._agreed.get(member_id, 0))
+        if known is not None:
+            self._stored.end(member_id)
+            self._member.log.info("the data equals that of a peer again", **_peer(member_id), index=index)
+        self.update()
+        return True
+
+    def state_replaced(self) -> None:
+        """Forget what was known about the old database."""
+        self._stored.clear()
+        self._reports, self._agreed, self._differed_at = {}, {}, {}
+        self.update()
+
+    def _scrubbed(self) -> None:
+        for difference in self._stored.differences.values():
+            difference.is_unexplained = True
+        self.update()
+
+    def _log_difference(self, member_id: int, difference: Difference) -> None:
+        self._member.log.error(
+            "the data differs from that of a peer",
+            **_peer(member_id),
+            index=difference.applied,
+            revision=difference.revision,
+            remedy=MANUAL,
+        )
+
+    # Decisions.
+
+    def update(self) -> None:
+        """Count the votes again. Call this when anything has changed, and once per tick."""
+        member, stored = self._member, self._stored
+        damage = member.state.damage
+        for known in (stored.differences, self._reports, self._agreed):
+            for member_id in list(filter(member.state.membership.is_removed, known)):
+                del known[member_id]
+        if stored.differences:
+            stored.has_bad_index |= self._found() is Found.INDEX
+            stored.count_votes(self.own_report(), self._reports, member.node.conf_state.voters)
+        else:
+            stored.clear()
+        damage.is_disputed = not stored.may_be_copied(member.member_id, self._reports)
+        stored.save()
+        if stored.majority and not damage.is_outvoted:
+            majority = [f"{member_id:x}" for member_id in stored.majority]
+            member.log.error("stepping aside, because a majority has other data", majority=majority)
+        elif damage.is_outvoted and not stored.majority:
+            member.log.info("no majority contradicts this member any more")
+        damage.set_opponents(sorted(stored.differences), bool(stored.majority))
+
+    def may_replace(self, member_id: int) -> bool:
+        """Return whether this member's database may repair that of a peer."""
+        if not self.differs_from(member_id):
+            return True
+        own, report = self.own_report(), self._reports.get(member_id)
+        difference = self._stored.differences.get(member_id) or Difference(0, 0)  # only the peer knows it
+        voters = self._member.node.conf_state.voters
+        is_outvoted = difference.is_confirmed or is_confirmed(own, self._reports, voters, difference.applied)
+        return report is not None and explains(report, own.member_id, difference, is_outvoted=is_outvoted)
+
+    def may_be_replaced_by(self, member_id: int) -> bool:
+        """Return whether a peer's database may repair this member's."""
+        difference, is_outvoted = self._stored.differences.get(member_id), bool(self._stored.majority)
+        if difference is None:
+            return True
+        # Without a file this member cannot compare any more. A peer of this release counts the votes itself.
+        is_outvoted |= member_id in self._reports and self._found() is Found.FILE
+        return explains(self.own_report(), member_id, difference, is_outvoted=is_outvoted)
+
+    def are_agreeing_quorum(self, member_ids: list[int]) -> bool:
+        """Return whether some peers are a majority of the voters, and are known to have the same records."""
+        voters = self._member.node.conf_state.voters
+        voting = [member_id for member_id in member_ids if member_id in voters]
+        do_agree = all(agreed_index(self._reports, *pair) >= 0 for pair in combinations(voting, 2))
+        return do_agree and 2 * len(voting) > len(voters)
+
+
+def _peer(member_id: int) -> dict[str, str]:
+    return {"remote-peer-id": f"{member_id:x}"}

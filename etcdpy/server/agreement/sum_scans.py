@@ -1,0 +1,132 @@
+"""Computes digests of the stored checksums, in short steps.
+
+This proves that two members have the same records without reading them. It also works on a member that has a
+damaged record. Unlike HashKV, it depends on how far a compaction has got, so the compacted revisions have a
+digest of their own.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from google_crc32c import extend
+
+from etcdpy.server.comparison_messages import Sums
+from etcdpy.state.mvcc.hash import joined
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main
+from etcdpy.storage.backend import READ_ERRORS, Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from etcdpy.server.comparison_messages import Span
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Timer
+    from etcdpy.state.mvcc import Store
+    from etcdpy.storage.backend import BackendError
+
+    Done = Callable[[Sums | None], None]
+
+# Each peer asks for about one scan at a time. Further requests get no digests.
+SCANS_MAX: Final = 16
+# Checksums are computed by the flush. If that takes longer, there are no digests.
+FLUSH_S_MAX: Final = 5.0
+
+
+class _Scan:
+    """One scan, and the callbacks that wait for it. It delays later compactions until it ends."""
+
+    def __init__(self, store: Store, span: Span) -> None:
+        self.store = store
+        self.span = span
+        self.callers: list[Done] = []
+        self.hold = store.hold(span.floor)
+        self.is_flushed = False
+        self.result: Sums | None = None
+        is_compacted = max(store.compact_revision, 0) == span.floor and not store.compactor.is_pending
+        self.steps = self._run(is_compacted and bool(span.is_whole))
+
+    def _run(self, is_compacted: bool) -> Generator[bool, None, None]:
+        middle, end = encode_main(self.span.floor + 1), encode_main(self.span.revision + 1)
+        # Releases of etcd differ in the tombstones that a compaction leaves, and snapshots pass that on.
+        compacted = (yield from self._digest(b"", middle, has_tombstones=False)) if is_compacted else None
+        recent = yield from self._digest(middle, end, has_tombstones=True)
+        self.result = Sums(compacted, recent)
+
+    def _digest(self, start: bytes, end: bytes, *, has_tombstones: bool) -> Generator[bool, None, int]:
+        digest = 0
+        position: bytes | None = start
+        while position is not None:
+            rows, position = self.store.backend.page(Bucket.SUMS, position, end, self.store.rows_max)
+            kept = rows if has_tombstones else [row for row in rows if len(row[0]) == REVISION_BYTES]
+            digest = extend(digest, joined(kept))
+            yield True
+        return digest
+
+
+class SumScans:
+    """Runs the scans of one member in turn."""
+
+    def __init__(self, member: Member, timer: Timer) -> None:
+        self._member = member
+        self._timer = timer
+        self._scans: deque[_Scan] = deque()
+        self._job = member.scheduler.job("comparison", self._step, self._scans.__len__)
+
+    def scan(self, span: Span, done: Done) -> None:
+        """Call `done` with the digests of a span, or with None if this member cannot compute them."""
+        state = self._member.state
+        store = state.store
+        for other in self._scans:
+            if other.span == span and other.store is store:
+                other.callers.append(done)
+                return
+        is_stored = store.compact_revision <= span.floor <= span.revision <= store.revision
+        if not is_stored or not self._is_readable(store) or len(self._scans) >= SCANS_MAX:
+            done(None)
+            return
+        scan = _Scan(store, span)
+        scan.callers.append(done)
+        self._scans.append(scan)
+
+        def flushed(error: BackendError | None) -> None:
+            scan.is_flushed = error is None
+            end_unless_flushed()
+            self._job.wake()
+
+        def end_unless_flushed() -> None:
+            if not scan.is_flushed:
+                self._end(scan)
+
+        if state.backend.pending_operations:
+            self._timer.call_later(FLUSH_S_MAX, end_unless_flushed)
+            state.backend.flush_unless_full(flushed)
+        else:
+            flushed(None)
+
+    def _is_readable(self, store: Store) -> bool:
+        """Return whether a store may be scanned. LMDB can abort in a scan of a halted member's pages."""
+        state = self._member.state
+        return store is state.store and not state.damage.is_halted and state.backend.has_all_sums
+
+    def _step(self) -> bool:
+        scan = next((one for one in self._scans if one.is_flushed), None)
+        if scan is None:
+            return False
+        try:
+            if self._is_readable(scan.store) and not scan.hold.is_broken and next(scan.steps, False):
+                return True
+        except READ_ERRORS as error:
+            if not self._member.report_damage(error):
+                raise
+        self._end(scan)
+        return bool(self._scans)
+
+    def _end(self, scan: _Scan) -> None:
+        if scan in self._scans:
+            self._scans.remove(scan)
+            scan.steps.close()
+            scan.hold.release()
+            for done in scan.callers:
+                done(scan.result)

@@ -1,0 +1,47 @@
+"""The revision and the digest of the store after each of the latest applied entries."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.server.comparison_messages import Mark
+
+if TYPE_CHECKING:
+    from etcdpy.state.mvcc import Store
+
+# At least this many entries are kept. Members that are further apart are compared once they have caught up,
+# and nothing is missed, because the digest is a running sum.
+ENTRIES_MIN: Final = 8192
+
+
+class Trail:
+    """The marks of one database since it was opened.
+
+    Attributes:
+        epoch: a number that is new for each start and each received database.
+        applied: the index of the last entry that the database contains.
+    """
+
+    def __init__(self, epoch: int, applied: int, store: Store) -> None:
+        self.epoch = epoch
+        self.applied = applied
+        self._store = store
+        self._revisions = [store.revision]
+        self._digests = [store.digest]
+
+    def add(self) -> None:
+        """Record that the next entry has been applied."""
+        self.applied += 1
+        self._revisions.append(self._store.revision)
+        self._digests.append(self._store.digest)
+        if len(self._digests) > 2 * ENTRIES_MIN:
+            del self._revisions[:ENTRIES_MIN]
+            del self._digests[:ENTRIES_MIN]
+
+    def mark(self, index: int) -> Mark | None:
+        """Return the mark of an entry, or None if it is not in the trail."""
+        place = len(self._digests) - 1 - (self.applied - index)
+        # Index 0 is the empty store of a new member, but the first store of a restored cluster has keys.
+        if not index or not 0 <= place < len(self._digests):
+            return None
+        return Mark(index, self._revisions[place], self._digests[place])

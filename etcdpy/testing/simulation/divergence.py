@@ -1,0 +1,239 @@
+"""Makes one member go wrong without noticing, and checks that this neither spreads nor stays hidden.
+
+The faulty member is exempt from the checks of its store, and gets no clients. All other members are checked
+as always, so a copy of a wrong database fails the run.
+
+A member may be copied if it has no peer to compare with, or if the quorum needs that. These runs therefore
+have their own, milder faults. Either all voters stay reachable and one at a time is disturbed, or one is down
+until the end, and nobody needs a snapshot from Raft.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
+from etcdpy.server.proposals import Result
+from etcdpy.server.repair.repair import UNEXPLAINED
+from etcdpy.server.repair.repair_log import REPAIRS_MAX
+from etcdpy.state.mvcc.key_index import LIVE_BYTES
+from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone
+from etcdpy.storage.backend import Bucket
+from etcdpy.testing.simulation.checkers import Violation
+from etcdpy.testing.simulation.damage import ENTRIES_MIN, is_damaged
+from etcdpy.testing.simulation.database import Database
+from etcdpy.testing.simulation.operators import Operator
+from etcdpy.testing.simulation.reads import try_read
+
+if TYPE_CHECKING:
+    from etcdpy.testing.simulation.faults import Faults
+    from etcdpy.testing.simulation.machine import Machine, Process, World
+
+PREFIX = b"d/"
+KEYS = [PREFIX + b"%d" % number for number in range(3)]
+KINDS = ("changed entry", "hidden key", "stale page", "skipped change")
+# The last bytes of an index entry's revision, create revision and version.
+CHANGED_BYTES = (7, REVISION_BYTES + 7, LIVE_BYTES - 1)
+PAUSE_S = 0.15
+DISTURBANCE_SHARE = 0.3
+# The fault comes after at most this many writes.
+WRITES_MAX = 15
+
+
+class DivergenceOperator(Operator):
+    """Writes keys of its own, injects one fault that affects them, and disturbs the members around it."""
+
+    def __init__(self, world: World, faults: Faults, *, has_one_down: bool) -> None:
+        super().__init__(world, PAUSE_S)
+        self._faults = faults
+        self._has_one_down = has_one_down
+        self._writes_left = self._rng.randrange(2 * len(KEYS), WRITES_MAX)
+        self._revisions = dict.fromkeys(KEYS, 0)
+        self._old_entries: dict[bytes, bytes] = {}
+        self._victim: Machine | None = None
+        self._repairs = 0
+        self._seen: set[str] = set()
+
+    def act(self, process: Process) -> None:
+        """Write a key, and take the next step of the scenario."""
+        self._count_results()
+        if self._world.is_healed:
+            self._world.clock.later(0.0, self._act_as_person)
+            return
+        self._write(process)
+        if self._victim is None:
+            self._world.clock.later(0.0, self._maybe_inject)  # not now, because `process` may crash
+        elif self._rng.random() < DISTURBANCE_SHARE:
+            self._world.clock.later(0.0, self._disturb)
+
+    def _write(self, process: Process) -> None:
+        rng = self._rng
+        key, other = rng.sample(KEYS, 2)
+        put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"%d" % rng.getrandbits(32)))
+        unchanged = pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=self._revisions[key])
+        delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+        second = pb.RequestOp(request_put=pb.PutRequest(key=other, value=put.request_put.value))
+        swap = pb.TxnRequest(compare=[unchanged], success=[put])
+        choices = [swap, swap, *(pb.TxnRequest(success=one) for one in ([put], [delete], [put, second]))]
+        request = rng.choice(choices)
+
+        def done(result: Result) -> None:
+            if result.response is not None:
+                self._writes_left -= 1
+                if pb.TxnResponse.FromString(result.response.SerializeToString()).succeeded:
+                    for operation in request.success:
+                        self._revisions[operation.request_put.key or key] = (
+                            result.revision if operation.HasField("request_put") else 0
+                        )
+
+        process.propose("txn", request, done)
+
+    # The fault.
+
+    def _maybe_inject(self, _: object) -> None:
+        machine = self._faults.victim()
+        process = machine.process
+        if self._victim is not None or self._world.is_healed or process is None or not self._is_settled():
+            return
+        index = machine.database.buckets[Bucket.INDEX]
+        entries = {key: index[key] for key in KEYS if key in index}
+        self._old_entries = entries | self._old_entries
+        kind = self._rng.choice(KINDS)
+        if self._writes_left > 0 or not self._inject(process, kind, entries):
+            return
+        self._victim = machine
+        machine.database.is_faulty = machine.database.was_damaged = True
+        self._world.ever_damaged.add(machine.id)
+        self._world.trace("divergence", machine.name, kind, machine.database.originals)
+        self._world.events[f"divergence: {kind}"] += 1
+        if self._has_one_down:
+            self._world.events["divergence: one member down"] += 1
+            self._rng.choice([one for one in self._world.machines.values() if one is not machine]).crash()
+
+    def _inject(self, process: Process, kind: str, entries: dict[bytes, bytes]) -> bool:
+        """Inject a fault. Return False if the database has no row for it yet."""
+        live = [key for key, entry in entries.items() if len(entry) >= LIVE_BYTES]
+        changes: dict[bytes, bytes | None] = {}
+        if kind == "skipped change":
+            skip_next_change(process)
+            return True
+        if kind == "stale page":
+            changes = {key: old for key, old in self._old_entries.items() if entries.get(key, old) != old}
+        elif live:
+            key = self._rng.choice(live)
+            changed = bytearray(entries[key])
+            changed[self._rng.choice(CHANGED_BYTES)] ^= 1
+            changes[key] = None if kind == "hidden key" else bytes(changed)
+        for key, entry in changes.items():
+            process.backend.damage(Bucket.INDEX, key, entry)
+        return bool(changes)
+
+    # What happens around it.
+
+    def _is_settled(self) -> bool:
+        """Return whether all members that are right run, are intact, and have most of the log."""
+        others = [one for one in self._world.machines.values() if not one.database.is_faulty]
+        enough = max(len(self._world.raft_checker.committed) - 3 * ENTRIES_MIN, ENTRIES_MIN)
+        return all(
+            one.process is not None and not is_damaged(one) and one.process.member.applied_index > enough
+            for one in others
+        )
+
+    def _disturb(self, _: object) -> None:
+        """Restart a member, or make one that is right need a repair."""
+        rng, world = self._rng, self._world
+        machine = rng.choice(list(world.machines.values()))
+        process, draw = machine.process, rng.random()
+        if process is None or world.is_healed:
+            return
+        if machine.database.is_faulty:
+            if draw < 0.3:
+                self._restart(machine)
+        elif self._repairs >= REPAIRS_MAX or is_damaged(machine):
+            pass
+        elif self._has_one_down:
+            self._damage_record(process)
+        elif self._is_settled():
+            if draw < 0.6:
+                self._damage_record(process)
+                return
+            self._restart(machine)
+            if draw < 0.8:
+                self._count_damage(machine)
+                machine.database.is_unreadable = True
+
+    def _restart(self, machine: Machine) -> None:
+        machine.crash()
+        self._world.clock.later(
+            self._rng.choice((0.01, 1.0)) * self._rng.random(), type(machine).boot, machine
+        )
+
+    def _damage_record(self, process: Process) -> None:
+        buckets, key = process.machine.database.buckets, self._rng.choice(KEYS)
+        record = buckets[Bucket.INDEX].get(key, b"")[:REVISION_BYTES]
+        if record in buckets[Bucket.KEY]:
+            self._count_damage(process.machine)
+            process.backend.damage(Bucket.KEY, record, buckets[Bucket.KEY][record] + b"0")
+            process.run_pending(try_read, process, lambda: process.backend.get(Bucket.KEY, record))
+
+    def _count_damage(self, machine: Machine) -> None:
+        self._repairs += 1
+        machine.database.was_damaged = True
+        self._world.ever_damaged.add(machine.id)
+        self._world.trace("damage", machine.name)
+        self._world.events["divergence: another member needs a repair"] += 1
+
+    def _count_results(self) -> None:
+        process = None if self._victim is None else self._victim.process
+        if process is not None:
+            damage = process.member.state.damage
+            results = {"reported": damage.opponents, "outvoted": damage.is_outvoted}
+            for name in sorted({name for name, is_true in results.items() if is_true} - self._seen):
+                self._seen.add(name)
+                self._world.events[f"divergence: {name}"] += 1
+
+    # The end.
+
+    def _act_as_person(self, _: object) -> None:
+        """Follow the manual if the faulty member says that it needs a decision."""
+        machine = self._victim
+        if machine is None or machine.process is None or not machine.database.is_faulty:
+            return
+        background = machine.process.runtime.background
+        if background.repair.obstacle == UNEXPLAINED and machine.process.member.state.damage.is_outvoted:
+            self._world.events["divergence: decided by a person"] += 1
+            machine.crash()
+            machine.database = Database()
+            machine.database.was_damaged = True
+            machine.boot()
+        elif "scrubbed" not in self._seen:  # a fault that has had no effect is found by the next pass
+            self._seen.add("scrubbed")
+            machine.process.run_pending(background.scrubber.restart)
+
+    def check_keys(self, machine: Machine) -> None:
+        """Check that a member has the latest change of each key."""
+        assert machine.process is not None, f"{machine.name} does not run"
+        latest: dict[bytes, bytes | None] = {}
+        for record, data in sorted(self._world.store_checker.records.items()):
+            latest[KeyValue.FromString(data).key] = None if is_tombstone(record) else data
+        for key in KEYS:
+            if machine.process.member.state.store.get(key) != latest.get(key):
+                raise Violation(f"{machine.name} has lost the latest change of {key!r}")
+
+
+def skip_next_change(process: Process) -> None:
+    """Make a member leave out the last change of the next Txn that writes one of `KEYS`."""
+    applier = process.member.state.applier
+    apply = applier.apply
+
+    def skipping(name: str, request: Any, *others: Any) -> Result | None:
+        if name != "txn" or not any(key in KEYS for key, _ in ranges_read(request)[2]):
+            return apply(name, request, *others)
+        del applier.apply
+        if isinstance(request, MessageTxn) and isinstance(request.branch(True).pop(), DecodedPut):
+            return apply(name, request, *others)
+        return Result(revision=process.member.state.store.revision)
+
+    applier.apply = skipping  # type: ignore[method-assign, assignment]

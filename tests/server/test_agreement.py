@@ -1,0 +1,348 @@
+"""Members compare their data, and a wrong one is neither served nor copied. The clock is simulated."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.raft.messages import ConfChange, ConfChangeType
+from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
+from etcdpy.server.comparison_messages import Answer
+from etcdpy.server.errors import Outvoted
+from etcdpy.server.repair.repair import UNEXPLAINED
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage.backend import Bucket
+from etcdpy.testing.simulation import divergence
+from etcdpy.testing.simulation.database import Database
+from tests.server.test_repair_cluster import Cluster, damage_record, halt, lag, obstacle, records, value
+
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
+
+KEY, OTHER_KEY = divergence.KEYS[:2]
+
+
+class Scene(Cluster):
+    """Three members that have compared their data. Only a disagreement starts their scrubbers."""
+
+    def __init__(self, **settings):
+        super().__init__(scrub_period_s=0, feature_gates="", **settings)
+        self.first_leader, self.wrong, self.right = self.roles
+        self.first_leader.world.has_divergence = True
+        for process in list(self.processes):
+            process.backend._digested = process.backend._digested - {Bucket.KEY}
+        self.put(self.first_leader, KEY, b"1")
+        self.run_for(3)
+
+    def write(self, *keys, at=None):
+        """Write keys in one Txn, through a member that is right."""
+        puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"new")) for key in keys]
+        self.propose(at or self.right, "txn", pb.TxnRequest(success=puts))
+
+    def go_wrong(self, process, fault, at=None):
+        """Make a member write something else than the others."""
+        database = process.machine.database
+        database.is_faulty = True
+        if fault == "hidden key":
+            process.backend.damage(Bucket.INDEX, KEY, None)
+        else:
+            divergence.skip_next_change(process)
+        self.write(*([OTHER_KEY, KEY] if fault == "skipped key" else [KEY]), at=at)
+        return database
+
+    def stop(self, process):
+        process.machine.crash()
+        self.processes.remove(process)
+
+    def start(self, process):
+        self.processes.append(process.machine.start())
+        return self.processes[-1]
+
+    def await_agreement(self):
+        self.await_repair()
+        self.run_until(lambda: not any(damage(one).opponents for one in self.processes))
+
+
+def damage(process):
+    return process.member.state.damage
+
+
+def ids(*processes):
+    return sorted(process.machine.id for process in processes)
+
+
+def act_as_etcd(process):
+    """Make a member answer as if it did not know the route."""
+    return patch.object(process.peer_api, "compare", lambda _, done: done(404, b"404 page not found"))
+
+
+def without_own_comparisons(process):
+    return patch.object(process.peers.calls, "compare", lambda _id, _question, done: done(Answer()))
+
+
+@pytest.mark.parametrize("fault", ["skipped entry", "skipped key"])
+def test_a_wrong_member_steps_aside_and_waits_for_a_person(fault):
+    scene = Scene()
+    wrong, leader = scene.wrong, scene.first_leader
+    database = scene.go_wrong(wrong, fault)
+    scene.run_for(4)
+    assert isinstance(wrong.api.guard.refusal, Outvoted)
+    assert damage(wrong).opponents == ids(leader, scene.right)
+    assert [(damage(one).opponents, one.api.guard.refusal) for one in (leader, scene.right)] == [
+        (ids(wrong), None)
+    ] * 2
+    scene.run_for(60)
+    assert (obstacle(wrong), wrong.machine.database) == (UNEXPLAINED, database)
+    assert not leader.member.state.alarms.active
+
+
+def test_a_member_whose_index_explains_the_difference_is_repaired_and_keeps_its_file():
+    scene = Scene()
+    database = scene.go_wrong(scene.wrong, "hidden key")
+    scene.run_until(lambda: scene.wrong.machine.database is not database)
+    scene.await_agreement()
+    assert scene.wrong.machine.differing_databases == [database]
+    directory = layout(scene.wrong.machine.config).snap_dir
+    assert not any(DISAGREEMENT_NAME in one.machine.disk.list_directory(directory) for one in scene.processes)
+
+
+def test_a_changed_index_entry_does_not_decide_a_compare():
+    scene = Scene()
+    wrong = scene.wrong
+    entry = wrong.machine.database.buckets[Bucket.INDEX][KEY]
+    revision = wrong.member.state.store.current(KEY).mod_revision
+    wrong.backend.damage(Bucket.INDEX, KEY, entry[:7] + bytes([entry[7] ^ 1]) + entry[8:])
+    compare = pb.Compare(key=KEY, target=pb.Compare.MOD, mod_revision=revision)
+    put = pb.RequestOp(request_put=pb.PutRequest(key=KEY, value=b"2"))
+    scene.propose(scene.right, "txn", pb.TxnRequest(compare=[compare], success=[put]))
+    scene.await_agreement()
+    assert (value(wrong, KEY), wrong.machine.differing_databases) == (b"2", [])
+
+
+def test_an_outvoted_leader_hands_over():
+    scene = Scene()
+    scene.go_wrong(scene.first_leader, "skipped key")
+    scene.run_until(lambda: scene.leader() not in (None, scene.first_leader))
+    assert damage(scene.first_leader).is_outvoted
+
+
+def test_a_record_that_changes_before_it_is_stored_is_noticed():
+    scene = Scene()
+    wrong, put = scene.wrong, scene.wrong.backend.put
+    wrong.machine.database.is_faulty = True
+
+    def changing(bucket, key, data):
+        put(bucket, key, data.replace(b"new", b"bad") if bucket == Bucket.KEY else data)
+
+    with patch.object(wrong.backend, "put", changing):
+        scene.write(KEY)
+        scene.run_for(5)
+    assert damage(wrong).is_outvoted
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_difference_from_before_a_restart_is_noticed(is_compacted):
+    scene = Scene()
+    with patch.object(type(scene.wrong.runtime.background.comparison), "tick"):
+        scene.go_wrong(scene.wrong, "skipped key")
+        if is_compacted:
+            scene.write(b"later")
+            revision = scene.right.member.state.store.revision
+            scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
+        scene.run_for(1)
+        wrong = scene.restart(scene.wrong)
+    scene.run_until(lambda: damage(wrong).is_outvoted)
+
+
+def test_an_outvoted_member_stays_aside_after_a_restart_without_its_peers():
+    scene = Scene()
+    scene.go_wrong(scene.wrong, "skipped key")
+    scene.run_for(4)
+    scene.disconnect(scene.wrong, *scene.others(scene.wrong))
+    wrong = scene.restart(scene.wrong)
+    assert isinstance(wrong.api.guard.refusal, Outvoted)
+    scene.run_for(10)
+    assert isinstance(wrong.api.guard.refusal, Outvoted)
+
+
+def test_all_members_serve_if_all_differ():
+    scene = Scene()
+    scene.go_wrong(scene.wrong, "skipped key")
+    scene.run_until(lambda: damage(scene.wrong).is_outvoted)
+    scene.go_wrong(scene.right, "skipped entry", at=scene.first_leader)
+    scene.run_for(5)
+    assert [(len(damage(one).opponents), one.api.guard.refusal) for one in scene.processes] == [(2, None)] * 3
+
+
+def test_a_disagreement_ends_when_all_records_are_equal_again():
+    scene = Scene()
+    scene.go_wrong(scene.wrong, "skipped key")
+    scene.run_until(lambda: damage(scene.wrong).is_outvoted)
+    scene.propose(scene.right, "delete_range", pb.DeleteRangeRequest(key=KEY))
+    scene.write(b"later")
+    scene.run_for(20)
+    assert damage(scene.wrong).is_outvoted, "equal keys are not enough: the history still differs"
+    revision = scene.right.member.state.store.revision
+    scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
+    scene.await_agreement()
+    assert damage(scene.wrong).is_healthy
+
+
+def test_moving_the_file_away_gets_an_outvoted_member_the_data_of_the_majority():
+    scene = Scene(snapshot_count=5)
+    scene.go_wrong(scene.wrong, "skipped entry")
+    scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
+    scene.stop(scene.wrong)
+    scene.wrong.machine.database = Database()
+    assert not damage(scene.start(scene.wrong)).has_file
+    scene.await_agreement()
+
+
+def test_later_damage_does_not_explain_a_difference():
+    scene = Scene()
+    database = scene.go_wrong(scene.wrong, "skipped key")
+    scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
+    halt(scene.wrong)
+    scene.run_for(20)
+    assert (obstacle(scene.wrong), scene.wrong.machine.database) == (UNEXPLAINED, database)
+
+
+def test_a_damaged_checksum_is_repaired():
+    scene = Scene()
+    buckets = scene.wrong.machine.database.buckets
+    scene.wrong.backend.damage(Bucket.SUMS, buckets[Bucket.INDEX][KEY][:REVISION_BYTES], b"bits")
+    wrong = scene.restart(scene.wrong)
+    scene.run_until(lambda: damage(wrong).is_found)
+    scene.await_agreement()
+
+
+# With one member down.
+
+
+@pytest.mark.parametrize("is_known", [True, False], ids=["known", "found by the source"])
+def test_a_member_that_is_right_is_not_repaired_from_a_wrong_one(is_known):
+    scene = Scene()
+    leader, wrong, down = scene.roles
+    scene.stop(down)
+    database = leader.machine.database
+    with patch.object(type(wrong.runtime.background.comparison), "tick"):
+        scene.go_wrong(wrong, "skipped key", at=leader)
+        if not is_known:
+            damage_record(leader, b"a")
+            scene.run_for(5)
+    scene.run_for(5)
+    if is_known:
+        assert [(damage(one).opponents, one.api.guard.refusal) for one in (leader, wrong)] == [
+            (ids(wrong), None),
+            (ids(leader), None),
+        ]
+        damage_record(leader, b"a")
+    scene.run_for(30)
+    assert (leader.machine.database, obstacle(leader)) == (database, UNEXPLAINED)
+    scene.start(down)
+    scene.run_until(lambda: damage(wrong).is_outvoted and damage(leader).is_healthy)
+    assert value(leader, KEY) == b"new"
+
+
+def test_the_member_that_finds_a_cause_is_repaired_without_a_majority():
+    scene = Scene()
+    leader, wrong, down = scene.roles
+    scene.stop(down)
+    database = scene.go_wrong(wrong, "hidden key", at=leader)
+    scene.run_until(lambda: wrong.machine.database is not database)
+    scene.await_agreement()
+
+
+# Snapshots of Raft.
+
+
+@pytest.mark.parametrize("fault", ["hidden key", "skipped key"])
+def test_a_wrong_leader_compares_before_it_sends_a_snapshot(fault):
+    scene = Scene(snapshot_count=20, max_wals=1)
+    leader, right, behind = scene.roles
+    lag(scene, behind, 100)
+    with patch.object(type(leader.runtime.background.comparison), "tick"):
+        scene.go_wrong(leader, fault, at=right)
+        scene.reconnect()
+        scene.run_until(lambda: bool(damage(leader).opponents))
+    if fault == "skipped key":  # nothing shows who is right, so a person decides
+        scene.run_for(20)
+        assert behind.member.state.store.revision < 100
+        leader.run_pending(leader.node.transfer_leader, right.machine.id)
+        scene.run_until(lambda: right.member.is_leader)
+        remove = ConfChange(ConfChangeType.REMOVE_NODE, leader.machine.id)
+        right.run_pending(right.member.propose_conf_change, remove, lambda _: None)
+        scene.run_until(lambda: leader.machine.id not in right.member.state.membership)
+        scene.stop(leader)
+    scene.await_agreement()
+    assert records(behind) == records(right)
+
+
+def test_a_snapshot_that_the_quorum_needs_is_sent_during_a_disagreement():
+    scene = Scene(snapshot_count=20, max_wals=1)
+    leader, wrong, behind = scene.roles
+    lag(scene, behind, 100)
+    scene.go_wrong(wrong, "skipped key", at=leader)
+    scene.run_until(lambda: damage(leader).is_disputed)
+    scene.disconnect(wrong, leader, behind)
+    scene.write(b"later", at=leader)
+    scene.run_until(lambda: records(behind) == records(leader))
+
+
+@pytest.mark.parametrize("fault", ["skipped key", "skipped entry"])
+def test_hashes_keep_a_wrong_member_from_being_copied_beside_etcd(fault):
+    scene = Scene(snapshot_count=20, max_wals=1)
+    leader, right, behind = scene.roles
+    lag(scene, behind, 100)
+    with (
+        act_as_etcd(right),
+        act_as_etcd(behind),
+        without_own_comparisons(right),
+        without_own_comparisons(behind),
+    ):
+        scene.go_wrong(leader, fault, at=right)
+        scene.run_for(5)
+        assert not damage(leader).opponents, "only a snapshot is worth reading all records"
+        scene.reconnect()
+        scene.run_for(20)
+        assert damage(leader).opponents == ids(right)
+        assert behind.member.state.store.revision < 100
+
+
+def test_a_member_of_etcd_decides_between_two_that_differ():
+    scene = Scene()
+    with act_as_etcd(scene.right), without_own_comparisons(scene.right):
+        scene.go_wrong(scene.wrong, "skipped key")
+        scene.run_until(lambda: damage(scene.wrong).is_outvoted)
+        assert not damage(scene.first_leader).is_disputed
+
+
+def test_watchers_end_if_a_database_with_fewer_revisions_replaces_theirs():
+    scene = Scene()
+    wrong, errors = scene.wrong, []
+    wrong.machine.database.is_faulty = True
+    wrong.backend.damage(Bucket.INDEX, KEY, None)
+
+    class Sink:
+        deliver = progress = staticmethod(lambda *_: True)
+        unreadable = staticmethod(lambda _, error: errors.append(type(error)))
+
+    wrong.member.state.hub.watch(KEY, b"", 0, watch_id=1, sink=Sink())
+    create = pb.RequestOp(request_put=pb.PutRequest(key=KEY))
+    absent = pb.Compare(key=KEY, target=pb.Compare.CREATE, create_revision=0)
+    scene.propose(scene.right, "txn", pb.TxnRequest(compare=[absent], success=[create]))
+    scene.run_until(lambda: bool(wrong.machine.differing_databases))
+    scene.await_agreement()
+    assert errors == [Outvoted]
+
+
+def test_an_idle_cluster_asks_nothing():
+    scene = Scene()
+    with patch.object(type(scene.wrong.peers.calls), "compare") as compare:
+        scene.run_for(60)
+        compare.assert_not_called()
+        scene.write(KEY)
+        scene.run_for(1)
+        compare.assert_called()
