@@ -8,8 +8,8 @@ entries and then at most one hard state. Records that do not fit this pattern be
 The CRC chain cannot be followed across a hole. The search therefore finds records by their headers, and joins
 them into *chains*, in which each record matches the CRC of the one before it. If the hole has swallowed the
 header of an entry, a chain may also be a part of that entry's value. A chain therefore counts only if it
-agrees with the records before the hole and with the chains after it. A value that was made to continue this
-very log can still pass. The bytes are then the same as those of a damaged log, which is refused.
+agrees with the records before the hole and with the chains after it. A value whose records could be the next
+ones of this log can still pass. The bytes are then the same as those of a damaged log, which is refused.
 """
 
 from __future__ import annotations

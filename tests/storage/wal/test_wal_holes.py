@@ -26,6 +26,7 @@ class Segment:
 
     Attributes:
         synced_bytes, synced_entries: how much of `data` and `entries` was fsynced.
+        synced_term: the term at that time.
     """
 
     def __init__(self, *, term: int = 2, vote: int = 7, first_index: int = 1) -> None:
@@ -54,6 +55,7 @@ class Segment:
 
     def sync(self) -> None:
         self.synced_bytes, self.synced_entries = len(self.data), len(self.entries)
+        self.synced_term = self.term
 
     def put(self, count: int, size: int = 60) -> Segment:
         """Add `count` synced appends of one entry each."""
@@ -176,7 +178,7 @@ def test_a_value_that_continues_the_log_is_no_later_append(shift: int, lost: int
 
 
 def some_value(rng: random.Random, segment: Segment) -> bytes:
-    """Return zeros, noise, or a part of a log, at any alignment."""
+    """Return zeros, noise, or a part of a log, at any alignment. No such part could be the next records."""
     size = rng.choice((0, 30, 400, 2500))
     source = rng.choice(("zeros", "noise", "own log", "other log"))
     if source in ("zeros", "noise"):
@@ -185,7 +187,9 @@ def some_value(rng: random.Random, segment: Segment) -> bytes:
         data = segment.data[: segment.synced_bytes]
     else:
         data = (
-            Segment(term=rng.randint(1, segment.term), vote=8, first_index=rng.choice((1, 9000))).put(20).data
+            Segment(term=rng.randint(1, segment.synced_term), vote=8, first_index=rng.choice((1, 9000)))
+            .put(20)
+            .data
         )
     start = rng.choice((0, rng.randrange(len(data)), max(len(data) - size, 0)))
     return b"x" * rng.randrange(8) + data[start : start + size]
