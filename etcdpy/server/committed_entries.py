@@ -265,7 +265,9 @@ class CommittedEntries:
             if isinstance(result.response, LargeTxnResponse):  # the proposal timed out between steps
                 result.response.close()
         elif kind == "compaction" and request.physical and error is None:
-            self._background.compactions.when_finished(lambda: proposal.done(result))
+            self._background.compactions.when_finished(
+                lambda failure: proposal.done(result if failure is None else Result(error=failure))
+            )
         else:
             proposal.done(result)
 

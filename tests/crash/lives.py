@@ -106,7 +106,7 @@ class Life:
 
     async def compacted(self) -> None:
         finished = asyncio.get_running_loop().create_future()
-        self._compactions.when_finished(lambda: finished.set_result(None))
+        self._compactions.when_finished(finished.set_result)
         await asyncio.wait_for(finished, WAIT_S)
 
     async def flushed(self) -> None:

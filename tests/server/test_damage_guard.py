@@ -300,6 +300,19 @@ async def test_an_unreadable_index_page_fails_only_the_requests_that_need_it(tmp
 
 
 @run_async
+async def test_a_physical_compaction_that_meets_an_unreadable_page_fails_and_names_salvage(tmp_path):
+    async with damaged(tmp_path) as scene:
+        await scene.send(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"c"), pb.DeleteRangeResponse)
+        await zero_first_index_page(scene)
+        for _ in range(2):  # the second request arrives when the compaction is stuck already
+            await scene.put(b"y")
+            request = pb.CompactionRequest(revision=scene.member.state.store.revision, physical=True)
+            code, text = await asyncio.wait_for(scene.expect_error(KV + "Compact", request), 20)
+            assert code == Code.DATA_LOSS
+            assert "etcdpyutl salvage" in text
+
+
+@run_async
 async def test_the_check_of_a_write_reads_each_value_of_overlapping_ranges_once(tmp_path, monkeypatch):
     async with damaged(tmp_path) as scene:
         await scene.put(b"b")

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.auto_compaction import AutoCompactor
+from etcdpy.server.errors import DataLoss
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.volumes import VolumeMonitor
+    from etcdpy.state.mvcc.compaction import Compactor
     from etcdpy.storage.backend import BackendError
 
 # If there are more unflushed operations than this, a compaction waits for a flush before its next step.
@@ -35,6 +37,10 @@ BUSY_PAUSE_S_MAX = 1.0
 RATE_S_MIN = 0.1
 # A fetch stops at this size. The event loop reads the remaining records of its links itself.
 FETCHED_BYTES_MAX = 32 << 20
+STUCK_TEXT = (
+    "the revision is compacted, but its records cannot be removed, because the database is damaged. If no "
+    "healthy member can repair it, stop the member and run `etcdpyutl salvage`"
+)
 
 
 class Compactions:
@@ -59,7 +65,8 @@ class Compactions:
         self._measured_at, self._measured_index, self._writes_per_s = 0.0, 0, 0.0
         self._held_since: float | None = None
         self._is_sleeping = False
-        self._callbacks: list[Callable[[], None]] = []
+        self._callbacks: list[Callable[[Exception | None], None]] = []
+        self._stuck: Compactor | None = None  # a repair replaces the compactor, which ends this state
         self._job = member.scheduler.job("compaction", self._step, self._backlog)
         self.resume()
 
@@ -68,12 +75,12 @@ class Compactions:
         if (self._member.state.store.compactor.is_pending or self._callbacks) and not self._is_sleeping:
             self._job.wake()
 
-    def when_finished(self, done: Callable[[], None]) -> None:
-        """Call `done` when all scheduled compactions have finished."""
+    def when_finished(self, done: Callable[[Exception | None], None]) -> None:
+        """Call `done` when all scheduled compactions have finished, or with an error if they never will."""
         if self._member.state.store.compactor.is_pending:
             self._callbacks.append(done)
         else:
-            done()
+            done(None)
 
     def tick(self, now: float) -> None:
         """Resume a delayed compaction. On the leader, propose an automatic compaction if one is due."""
@@ -99,7 +106,10 @@ class Compactions:
         if self._started_at is None:
             self._started_at, self._started_revision = began, state.store.compactor.revision
             self._measured_at, self._measured_index, self._writes_per_s = began, member.applied_index, 0.0
-        if state.store.compactor.pauses or state.damage.is_halted:
+        if state.store.compactor is self._stuck or state.damage.is_halted:
+            self._answer(DataLoss(STUCK_TEXT))
+            return False
+        if state.store.compactor.pauses:
             return False  # the next tick retries
         if state.applier.is_busy or self._waits_for_reads(began):
             return False
@@ -143,6 +153,7 @@ class Compactions:
             if not member.report_damage(error):
                 raise
             compactor.pauses += 1  # for good: rows cannot be removed from an unreadable page
+            self._stuck = compactor
         while compactor.findings:
             self._has_met_damage = True
             member.note_damage(compactor.findings.pop(0))
@@ -169,9 +180,12 @@ class Compactions:
         if self._has_met_damage:
             self._has_met_damage = False
             self._rescan()
+        self._answer(None)
+
+    def _answer(self, error: Exception | None) -> None:
         callbacks, self._callbacks = self._callbacks, []
         for done in callbacks:
-            done()
+            done(error)
 
     def _waits_for_reads(self, now: float) -> bool:
         """Return whether to wait for running reads. Fail them if the compaction cannot wait any longer."""
