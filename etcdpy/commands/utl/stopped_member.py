@@ -28,6 +28,7 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.wal.recovery import Recovery, scan_segments
 from etcdpy.storage.wal.segment import list_segments, select_segments
+from etcdpy.storage.wal.snapshot_files import read_snapshot
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -107,7 +108,7 @@ def _newest_snapshot(layout: Layout) -> WireSnapshot | None:
     marked = {(mark.term, mark.index) for mark in wal.snapshot_records(layout.wal_dir)}
     for path in sorted(layout.snap_dir.glob("*-*.snap"), reverse=True):
         try:
-            snapshot = wal.decode_snapshot(path, path.read_bytes())
+            snapshot = read_snapshot(wal.RealFiles(), path)
         except wal.CorruptSnapshot:
             continue
         if (snapshot.metadata.term, snapshot.metadata.index) in marked:

@@ -11,11 +11,11 @@ import fcntl
 import os
 import stat
 from dataclasses import dataclass
-from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.fsync import sync_name
+from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft import codec as raft_codec
@@ -194,8 +194,13 @@ def check_data_directory(config: Config, log: Logger) -> None:
             log.warn("check file permission", error=error)
     if not os.access(where.backend, os.R_OK):  # missing, or reported when it is locked or opened
         return
-    with where.backend.open("rb") as file:
-        head = file.read(HEAD_BYTES)
+    try:
+        with where.backend.open("rb") as file:
+            head = file.read(HEAD_BYTES)
+    except OSError as failure:
+        if is_unreadable(failure):  # reported as damage when it is opened
+            return
+        raise
     if bolt.is_database(head):
         log_flags = f" --from-wal-dir={config.wal_dir} --wal-dir=NEW_WAL_DIR" if config.wal_dir else ""
         raise DataDirectoryError(
@@ -229,7 +234,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         _create_wal(where, cluster, files, limits, is_founder=not config.is_joining)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot_files.remove_temporary_files()
-    snapshot, wal_log, recovered = _open_log(config, files, limits, snapshot_files)
+    snapshot, wal_log, recovered = _open_log(config, log, files, limits, snapshot_files)
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
     identity = _identity(recovered.metadata)
     try:
@@ -246,7 +251,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         _force_new_cluster(config, identity, state, wal_log, recovered)
         log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
-        snapshot, wal_log, recovered = _open_log(config, files, limits, snapshot_files)
+        snapshot, wal_log, recovered = _open_log(config, log, files, limits, snapshot_files)
     # Force pre-vote for a `--join` member that is still in the bootstrap term. Campaigning on its own would
     # raise its term, and the other founding members would mistake that for an existing cluster.
     is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
@@ -322,7 +327,7 @@ def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Datab
     """Read the cluster membership from a member's WAL and database. See `bootstrap` for the errors."""
     where = layout(config)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
-    snapshot, wal_log, recovered = _open_log(config, files, DEFAULT_LIMITS, snapshot_files)
+    snapshot, wal_log, recovered = _open_log(config, log, files, DEFAULT_LIMITS, snapshot_files)
     wal_log.close()
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
     identity = _identity(recovered.metadata)
@@ -550,21 +555,34 @@ def first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:
 
 
 def _open_log(
-    config: Config, files: wal.Files, limits: Limits, snapshots: wal.SnapshotFiles
+    config: Config, log: Logger, files: wal.Files, limits: Limits, snapshots: wal.SnapshotFiles
 ) -> tuple[WireSnapshot | None, wal.Log, wal.Recovered]:
     """Open the WAL at the newest committed snapshot. The WAL is read only once."""
     wal_dir = layout(config).wal_dir
-    open_at = partial(
-        wal.Log.open, wal_dir, segment_bytes=limits.segment_bytes, segments_max=config.max_wals, files=files
-    )
+
+    def open_at(record: wal.SnapshotRecord) -> tuple[wal.Log, wal.Recovered]:
+        wal_log, recovered = wal.Log.open(
+            wal_dir, record, segment_bytes=limits.segment_bytes, segments_max=config.max_wals, files=files
+        )
+        if (tail := recovered.discarded) is not None:
+            log.warn(
+                "discarded a torn write at the end of the log",
+                path=str(tail.path),
+                offset=tail.offset,
+                size_bytes=tail.size_bytes,
+                last_index=wal_log.last_index,
+                copy=str(tail.copy),
+            )
+        return wal_log, recovered
+
     for snapshot in snapshots.valid_snapshots():
         try:
-            log, recovered = open_at(snapshot_record(snapshot))
+            wal_log, recovered = open_at(snapshot_record(snapshot))
         except wal.MissingSnapshotRecord:
             continue
         if recovered.hard_state is not None and recovered.hard_state.commit >= snapshot.metadata.index:
-            return snapshot, log, recovered
-        log.close()
+            return snapshot, wal_log, recovered
+        wal_log.close()
     return (None, *open_at(wal.SnapshotRecord(0, 0, None)))
 
 
