@@ -4,6 +4,7 @@
 
 It checks that no write is applied twice, that all calls are linearizable, that watches receive each event
 once and in order, that no lease ends before its promised time, and that all members end with the same data.
+No member may report damage or a disagreement.
 The seed repeats the schedule of faults, but not the timing of the processes.
 """
 
@@ -30,6 +31,7 @@ from tests.faults.etcd_members import leases_revoked_by_former_leaders, terms_le
 from tests.faults.history import LEASE_PREFIX, Change, History
 from tests.faults.load import Load, change_of, state_of
 from tests.faults.schedule import SCENARIOS, rounds, run_round
+from tests.support.false_alarms import false_alarms
 from tests.support.programs import GO_RELEASES, built_kind, candidate_kind
 
 if TYPE_CHECKING:
@@ -169,7 +171,8 @@ def main(arguments: Sequence[str]) -> int:
     cluster, history = FaultyCluster(directory, kinds), History()
     try:
         asyncio.run(record(cluster, history, options))
-        failures = list(find_violations(history))
+        alarms = false_alarms(member.log_path for member in cluster.members)
+        failures = [*find_violations(history), *alarms[:EXAMPLES_MAX]]
     except (Stuck, MemberFailed) as error:
         failures = [str(error)]
     lines = [*summarize(cluster, history), *(f"FAILED: {text}" for text in failures)]

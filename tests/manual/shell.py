@@ -14,6 +14,7 @@ from pathlib import Path
 
 from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.manual.page import ROOT
+from tests.support.false_alarms import DISAGREEMENT, false_alarms
 from tests.support.groups import installed_program
 from tests.support.programs import clean_environment, reference_program
 
@@ -50,6 +51,8 @@ def run(script: str, directory: Path) -> None:
     if code != 0:
         files = [directory / "log", *directory.glob("output"), *sorted(directory.glob("servers/*.log"))]
         raise ScriptFailed("\n".join(f"--- {file.name}\n{_tail(file)}" for file in files))
+    if alarms := [line for line in false_alarms(directory.glob("servers/*.log")) if DISAGREEMENT in line]:
+        raise ScriptFailed("\n".join(alarms))
 
 
 def _install_programs(script: str, directory: Path) -> dict[str, str]:

@@ -15,14 +15,16 @@ from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server import raft_loop
 from etcdpy.server.background.lease_expiry import LeaseExpiry
+from etcdpy.server.damage import Cause, Phase
 from etcdpy.server.damage_guard import DamageGuard
 from etcdpy.server.errors import UnreadableResponse
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Bucket
 from tests.api.rpc.harness import CallFailed, Client, run_async
-from tests.support.inprocess import cluster, leader_of
+from tests.support.inprocess import cluster, leader_of, put
 from tests.support.waiting import wait_until
 
 KV, MAINTENANCE = "/etcdserverpb.KV/", "/etcdserverpb.Maintenance/"
@@ -220,6 +222,72 @@ async def test_a_key_with_a_damaged_index_entry_is_refused_until_it_is_overwritt
         scene.member.halt()
         assert (await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"a")))[0] == Code.DATA_LOSS
         assert await scene.readiness() == {False}
+
+
+@pytest.mark.parametrize(
+    "position", [7, REVISION_BYTES + 7, REVISION_BYTES + 15], ids=["mod", "create", "version"]
+)
+@pytest.mark.parametrize("first", ["short txn", "nested txn", "read-only txn", "keys only"])
+@run_async
+async def test_a_single_member_does_not_trust_a_changed_index_entry(tmp_path, first, position):
+    async with damaged(tmp_path) as scene:
+        backend = scene.member.state.backend
+        entry = bytearray(backend.get(Bucket.INDEX, b"c"))
+        entry[position] ^= 1
+        backend.put(Bucket.INDEX, b"c", bytes(entry))
+        compare = [{"key": b"c", "target": "MOD", "mod_revision": 4}]
+        swap = pb.TxnRequest(compare=compare, success=[{"request_put": {"key": b"c"}}])
+        method, request = {
+            "short txn": ("Txn", swap),
+            "nested txn": ("Txn", pb.TxnRequest(success=[{"request_txn": swap}])),
+            "read-only txn": ("Txn", pb.TxnRequest(compare=compare)),
+            "keys only": ("Range", pb.RangeRequest(keys_only=True, **ALL)),
+        }[first]
+        assert (await scene.expect_error(KV + method, request))[0] == Code.DATA_LOSS
+        await scene.put(b"a")  # it has not halted
+
+
+@pytest.mark.patches
+@run_async
+async def test_a_member_whose_flush_has_stalled_serves_only_reads(tmp_path, monkeypatch):
+    monkeypatch.setattr(raft_loop.RaftLoop, "_check_flush", lambda _: None)
+    async with damaged(tmp_path, 3) as scene:
+        damage = scene.member.state.damage
+        damage.move(Cause.STALL)
+        await wait_until(lambda: damage.phase is Phase.READ_ONLY)
+        write = pb.PutRequest(key=b"a")
+        for path, request in [
+            (KV + "Put", write),
+            (KV + "Txn", pb.TxnRequest(success=[{"request_put": write}])),
+            (KV + "DeleteRange", pb.DeleteRangeRequest(key=b"a")),
+            ("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=10)),
+        ]:
+            code, message = await scene.expect_error(path, request)
+            assert (code, "flush has stalled" in message) == (Code.UNAVAILABLE, True)
+        assert await scene.keys(key=b"a") == b"a"
+        await scene.send(
+            KV + "Txn", pb.TxnRequest(success=[{"request_range": {"key": b"a"}}]), pb.TxnResponse
+        )
+        assert await scene.readiness() == {False}
+        damage.move(Cause.FLUSHED)
+        await scene.put(b"a")
+        assert await scene.readiness() == {True}
+
+
+@run_async
+async def test_a_member_repairs_itself_after_it_has_given_up_its_file(tmp_path):
+    async with cluster(tmp_path, 3, scrub_period_s=0) as servers:
+        server = next(one for one in servers if one is not leader_of(servers))
+        member, runtime = server.member, server._runtime
+        await put(leader_of(servers), b"a", b"1")
+        await wait_until(lambda: member.state.store.revision == 2 and not member.state.backend.is_flushing)
+        member.note_damage(Finding("the index cannot be read"))
+        runtime._platform.databases.give_up(member.state.backend)
+        member.state.damage.lose_file()
+        assert not member.state.backend.path.exists()
+        assert "etcdpy_db_damaged 1" in exposition(server._metric_families())
+        await wait_until(lambda: member.state.damage.is_healthy)
+        assert member.state.store.get(b"a") is not None
 
 
 @run_async

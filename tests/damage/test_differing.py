@@ -1,0 +1,119 @@
+"""Real members whose data differs, and those that must not be taken for such."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+import lmdb
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage.backend.checksums import record_sum
+from tests.damage.faults import overwrite
+from tests.damage.supervised import OURS, SupervisedCluster
+from tests.damage.test_earlier_releases import extracted
+from tests.support.client import Client
+from tests.support.false_alarms import false_alarms
+from tests.support.quorum import MixedCluster
+from tests.support.scrape import fetch
+from tests.support.waiting import eventually
+from tests.support.writers import Writers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+
+KEY = b"the key"
+OUTVOTED, DISAGREEMENTS = "etcdpy_db_outvoted", "etcdpy_db_disagreements"
+
+
+@pytest.fixture
+def three(tmp_path: Path) -> Iterator[SupervisedCluster]:
+    """Three members that only a disagreement makes scrub, and whose logs do not begin at the start."""
+    with SupervisedCluster(tmp_path, 3, "--scrub-period=0") as cluster:
+        for _ in range(25):
+            cluster.put(KEY)
+        cluster.settle()
+        yield cluster
+
+
+def check_agreement(cluster: SupervisedCluster) -> None:
+    cluster.check_whole()
+    cluster.wait(lambda: not any(cluster.metric(member, DISAGREEMENTS) for member in cluster.members))
+
+
+def hide_key(path: Path, revision: int) -> None:
+    """Change the name of `KEY` in the index, where its revision follows it."""
+    for found in re.finditer(re.escape(KEY + revision.to_bytes(8, "big")), path.read_bytes()):
+        overwrite(path, found.start(), b"T")
+
+
+def rewrite_last_record(path: Path) -> None:
+    """Change the value of a stopped member's last record, together with its checksum."""
+    with lmdb.open(str(path), subdir=False, max_dbs=100, lock=False) as environment:
+        records, sums = environment.open_db(b"key"), environment.open_db(b"sums")
+        with environment.begin() as transaction, transaction.cursor(records) as cursor:
+            cursor.last()
+            revision, data = cursor.item()
+            stored_sum = transaction.get(revision, db=sums)
+    wrong = data[:-1] + b"!"
+    content = path.read_bytes().replace(data, wrong)
+    path.write_bytes(content.replace(revision + stored_sum, revision + record_sum(wrong)))
+
+
+def test_a_member_that_misses_a_key_in_its_index_is_repaired_and_keeps_its_file(
+    three: SupervisedCluster,
+) -> None:
+    wrong, *others = three.members
+    revision = three.status(wrong).header.revision
+    hide_key(three.database(wrong), revision)
+    three.put(KEY, others)
+    three.wait(lambda: list(three.database(wrong).parent.glob("db.differed-*")))
+    check_agreement(three)
+    assert not three.restarts
+
+
+def test_a_wrong_record_with_a_right_checksum_waits_for_a_person(
+    three: SupervisedCluster, tmp_path: Path
+) -> None:
+    wrong, *others = three.members
+    three.stop_member(wrong)
+    rewrite_last_record(three.database(wrong))
+    three.launch(wrong)
+    three.wait(lambda: three.metric(wrong, OUTVOTED) and "not being repaired" in wrong.log_tail())
+    assert [fetch(wrong.endpoint, path).status for path in ("/readyz", "/livez")] == [503, 200]
+    with Client(wrong.endpoint) as client:
+        assert "differs from the majority" in client.outcome(pb.RangeRequest(key=KEY, serializable=True)).text
+    assert len(three.hashes(0)) == 2
+    assert len([error for error in three.status(wrong).errors if "data differs" in error]) == 2
+    three.put(b"another key", others)
+
+    three.stop_member(wrong)
+    three.database(wrong).rename(tmp_path / "differed.db")
+    three.launch(wrong)
+    check_agreement(three)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_rolling_changes_from_and_to_0_4_0_raise_no_alarm(tmp_path: Path) -> None:
+    earlier = extracted("8dcd93b7", tmp_path / "source")
+    flags = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--scrub-period=2s")
+    with MixedCluster(tmp_path, [earlier] * 3, flags) as cluster:
+        with Writers(3, lambda: cluster.endpoints) as writers:
+            for turn, kind in enumerate((OURS, earlier, OURS, earlier, OURS)):
+                for member in cluster.members:
+                    (cluster.kill if turn % 2 else cluster.stop_member)(member)
+                    writers.wait_for_progress(50)  # so that the member needs a snapshot
+                    cluster.replace_kind(member, kind)
+                    cluster.start_member(member)
+                    writers.wait_for_progress(50)
+        writers.check_history()
+        cluster.check_equal_data()
+        eventually(
+            lambda: any("sent database snapshot" in one.log_path.read_text() for one in cluster.members)
+        )
+        assert not false_alarms(member.log_path for member in cluster.members)
