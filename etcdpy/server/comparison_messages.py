@@ -87,17 +87,21 @@ class Answer:
     """The response to a `Question`. A member that is behind the asker sends its latest mark.
 
     etcd and earlier releases do not know the question. Their answer has no report.
+
+    Attributes:
+        has_sums: whether it is worth asking this member for the digests of a span.
     """
 
     report: Report | None = None
     epoch: int = 0
     mark: Mark | None = None
     sums: Sums | None = None
+    has_sums: bool = False
 
     def encode(self) -> bytes:
         assert self.report is not None, "an answer without a report"
         fields = {"report": _fields(self.report), "epoch": self.epoch, "mark": self.mark, "sums": self.sums}
-        return json.dumps(fields).encode()
+        return json.dumps({**fields, "has_sums": self.has_sums}).encode()
 
     @classmethod
     def from_response(cls, status: int, body: bytes) -> Answer | None:
@@ -108,7 +112,8 @@ class Answer:
             fields = json.loads(body)
             mark = fields["mark"] and Mark(*map(_number, fields["mark"]))
             sums = fields["sums"] and Sums(*fields["sums"])
-            return cls(_report(fields["report"]), _number(fields["epoch"]), mark or None, sums or None)
+            report, epoch = _report(fields["report"]), _number(fields["epoch"])
+            return cls(report, epoch, mark or None, sums or None, bool(fields["has_sums"]))
         except (KeyError, TypeError, RecursionError) as error:
             raise ValueError(f"not an answer: {error!r}") from error
 

@@ -104,7 +104,7 @@ class PeerApi:
         """Pass on a snapshot message whose database has been stored: to Raft, or to the repair."""
         assert message.snapshot is not None, message
         if message.context == REPAIR_CONTEXT:
-            self._runtime.background.repair.receive(message.snapshot)
+            self._runtime.background.repair.receive(message.snapshot, message.from_)
         else:
             self.history.offer(message.snapshot.index, lineage)
             self.step(message)
@@ -121,7 +121,7 @@ class PeerApi:
             message.to == self.member_id
             and not self.is_removed(message.from_)
             and not self.member.state.damage.is_stalled  # closing the old file would wait for its flush
-            and (message.context != REPAIR_CONTEXT or (repair.is_pulling and repair.received is None))
+            and (message.context != REPAIR_CONTEXT or repair.wants_database_of(message.from_))
         )
 
     def health(self, index: int) -> Health:

@@ -8,12 +8,15 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfChange, ConfChangeType
+from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
+from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.comparison_messages import Answer
 from etcdpy.server.errors import Outvoted
 from etcdpy.server.repair.repair import UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation import divergence
 from etcdpy.testing.simulation.database import Database
@@ -59,6 +62,11 @@ class Scene(Cluster):
     def start(self, process):
         self.processes.append(process.machine.start())
         return self.processes[-1]
+
+    def move_file_away(self, process):
+        self.stop(process)
+        process.machine.database = Database()
+        return self.start(process)
 
     def await_agreement(self):
         self.await_repair()
@@ -128,24 +136,60 @@ def test_an_outvoted_leader_hands_over():
     assert damage(scene.first_leader).is_outvoted
 
 
-def test_a_record_that_changes_before_it_is_stored_is_noticed():
-    scene = Scene()
-    wrong, put = scene.wrong, scene.wrong.backend.put
-    wrong.machine.database.is_faulty = True
+def store_wrongly(scene, process):
+    """Change a record after a member has applied it, as bad memory would."""
+    put, process.machine.database.is_faulty = process.backend.put, True
 
     def changing(bucket, key, data):
         put(bucket, key, data.replace(b"new", b"bad") if bucket == Bucket.KEY else data)
 
-    with patch.object(wrong.backend, "put", changing):
+    with patch.object(process.backend, "put", changing):
         scene.write(KEY)
-        scene.run_for(5)
+        scene.run_for(0.2)
+
+
+@pytest.mark.parametrize("role", [0, 1, 2])
+@pytest.mark.parametrize("then", ["nothing", "many writes", "a compaction"])
+def test_a_record_that_changes_before_it_is_stored_is_noticed(role, then, monkeypatch):
+    monkeypatch.setattr(comparison, "STORED_REVISIONS_MAX", 3)
+    scene = Scene()
+    wrong, scene.right = scene.roles[role], scene.roles[role - 1]
+    with patch.object(comparison.Comparison, "tick"):
+        store_wrongly(scene, wrong)
+        for _ in range(0 if then == "nothing" else 10):
+            scene.write(b"later")
+        if then == "a compaction":
+            revision = scene.right.member.state.store.revision
+            scene.propose(scene.right, "compaction", pb.CompactionRequest(revision=revision))
+    scene.run_for(5)
     assert damage(wrong).is_outvoted
+    scene.disconnect(wrong, *scene.others(wrong))
+    assert damage(scene.restart(wrong)).is_outvoted
+
+
+def test_stored_records_are_still_compared_after_a_restart():
+    scene = Scene()
+    first, *later = sorted(scene.processes, key=lambda one: one.machine.id)
+    wrong = scene.restart(later[-1])
+    scene.right = first
+    scene.run_for(5)
+    store_wrongly(scene, wrong)
+    scene.run_until(lambda: damage(wrong).is_outvoted)
+
+
+def test_equal_marks_do_not_confirm_a_member_whose_stored_records_differ(monkeypatch):
+    monkeypatch.setattr(comparison, "STORED_REVISIONS_MAX", 0)
+    scene = Scene()
+    store_wrongly(scene, scene.wrong)
+    scene.run_for(3)
+    scene.restart(scene.right)
+    scene.run_until(lambda: damage(scene.wrong).is_outvoted)
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_a_difference_from_before_a_restart_is_noticed(is_compacted):
     scene = Scene()
-    with patch.object(type(scene.wrong.runtime.background.comparison), "tick"):
+    with patch.object(comparison.Comparison, "tick"):
         scene.go_wrong(scene.wrong, "skipped key")
         if is_compacted:
             scene.write(b"later")
@@ -194,19 +238,19 @@ def test_moving_the_file_away_gets_an_outvoted_member_the_data_of_the_majority()
     scene = Scene(snapshot_count=5)
     scene.go_wrong(scene.wrong, "skipped entry")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
-    scene.stop(scene.wrong)
-    scene.wrong.machine.database = Database()
-    assert not damage(scene.start(scene.wrong)).has_file
+    assert not damage(scene.move_file_away(scene.wrong)).has_file
     scene.await_agreement()
 
 
 def test_later_damage_does_not_explain_a_difference():
-    scene = Scene()
+    scene = Scene(snapshot_count=5)
     database = scene.go_wrong(scene.wrong, "skipped key")
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     halt(scene.wrong)
     scene.run_for(20)
     assert (obstacle(scene.wrong), scene.wrong.machine.database) == (UNEXPLAINED, database)
+    scene.move_file_away(scene.wrong)
+    scene.await_agreement()
 
 
 def test_a_damaged_checksum_is_repaired():
@@ -227,7 +271,7 @@ def test_a_member_that_is_right_is_not_repaired_from_a_wrong_one(is_known):
     leader, wrong, down = scene.roles
     scene.stop(down)
     database = leader.machine.database
-    with patch.object(type(wrong.runtime.background.comparison), "tick"):
+    with patch.object(comparison.Comparison, "tick"):
         scene.go_wrong(wrong, "skipped key", at=leader)
         if not is_known:
             damage_record(leader, b"a")
@@ -255,6 +299,37 @@ def test_the_member_that_finds_a_cause_is_repaired_without_a_majority():
     scene.await_agreement()
 
 
+def test_a_person_can_decide_without_a_majority():
+    scene = Scene(snapshot_count=5)
+    leader, wrong, down = scene.roles
+    scene.stop(down)
+    scene.go_wrong(wrong, "skipped key", at=leader)
+    scene.run_for(5)
+    for process in (leader, wrong):
+        wal.remove_file(process.machine.disk, layout(process.machine.config).snap_dir / DISAGREEMENT_NAME)
+    scene.restart(leader)
+    repaired = scene.move_file_away(wrong)
+    scene.await_agreement()
+    assert value(repaired, KEY) == b"new"
+
+
+def test_a_database_is_not_installed_if_its_source_has_found_damage_meanwhile():
+    scene = Scene()
+    leader, source, damaged = scene.roles
+    database, arrived = damaged.machine.database, []
+    with patch.object(damaged.peer_api, "received_snapshot", lambda *arguments: arrived.append(arguments)):
+        damage_record(damaged, b"a")
+        scene.run_until(lambda: bool(arrived))
+    assert arrived[0][0].from_ == source.machine.id
+    with patch.object(leader.peer_api, "send_database", return_value=True):
+        halt(source)
+        scene.run_for(1)
+        damaged.run_pending(damaged.peer_api.received_snapshot, *arrived[0])
+        scene.run_for(1)
+        assert (damaged.machine.database, damaged.machine.received) == (database, {})
+    scene.await_agreement()
+
+
 # Snapshots of Raft.
 
 
@@ -263,7 +338,7 @@ def test_a_wrong_leader_compares_before_it_sends_a_snapshot(fault):
     scene = Scene(snapshot_count=20, max_wals=1)
     leader, right, behind = scene.roles
     lag(scene, behind, 100)
-    with patch.object(type(leader.runtime.background.comparison), "tick"):
+    with patch.object(comparison.Comparison, "tick"):
         scene.go_wrong(leader, fault, at=right)
         scene.reconnect()
         scene.run_until(lambda: bool(damage(leader).opponents))
@@ -346,3 +421,14 @@ def test_an_idle_cluster_asks_nothing():
         scene.write(KEY)
         scene.run_for(1)
         compare.assert_called()
+
+
+def test_an_idle_cluster_does_not_keep_asking_a_member_without_checksums():
+    scene = Scene()
+    is_possible = property(lambda scans: scans._member is not scene.wrong.member)
+    with patch.object(SumScans, "is_possible", is_possible):
+        scene.restart(scene.right)
+        scene.run_for(10)
+        with patch.object(type(scene.wrong.peers.calls), "compare") as compare:
+            scene.run_for(60)
+    compare.assert_not_called()

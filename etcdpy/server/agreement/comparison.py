@@ -6,7 +6,7 @@ by one *whole* comparison, which the member that has started or received a datab
 marks prove that all records are still equal.
 
 Marks cover what a member has applied, which bad memory can change before it is stored. So the stored
-checksums of the latest revisions are compared too: when the writes pause, and otherwise every few seconds.
+checksums of the new revisions are compared too, at a limited rate.
 """
 
 from __future__ import annotations
@@ -40,10 +40,9 @@ INTERVAL_S: Final = 1.0
 # and is longer for a large database, so that on average it is not read faster than the second.
 WHOLE_PAUSE_S_MAX: Final = 16.0
 WHOLE_BYTES_PER_S: Final = 10 << 20
-# At higher rates of writes, the stored checksums are only sampled. Reading them all would cost a follower
-# several percent of its CPU time.
-STORED_REVISIONS_MAX: Final = 256
-STORED_INTERVAL_S: Final = 10.0
+# Stored checksums are compared for at most this many revisions per interval, and the rest waits for a quieter
+# time. Keeping up with a full load would cost a follower several percent of its CPU time.
+STORED_REVISIONS_MAX: Final = 500
 
 
 @dataclass(slots=True, eq=False)
@@ -57,7 +56,7 @@ class Peer:
         offset: the difference between the two running digests there. It changes only if a member errs.
         proven_at: when a whole comparison in this epoch was equal, if all marks since have been equal too.
         needs_whole: no whole comparison has had a result yet. The next one may begin at `whole_at`.
-        stored_revision: the stored checksums were last compared up to this revision, at `stored_at`.
+        stored_revision: the stored checksums have been compared up to this revision.
     """
 
     id: int
@@ -72,13 +71,17 @@ class Peer:
     whole_at: float = 0.0
     pause_s: float = INTERVAL_S
     stored_revision: int = 0
-    stored_at: float = 0.0
     is_asked: bool = False
 
     @property
     def is_foreign(self) -> bool:
         """Whether it runs etcd or an earlier release, which can be compared only by HashKV."""
         return self.answer is not None and self.answer.report is None
+
+    @property
+    def has_sums(self) -> bool:
+        """Whether its checksums can be compared, as far as is known."""
+        return self.answer is None or self.answer.has_sums
 
     @property
     def is_proven(self) -> bool:
@@ -152,8 +155,8 @@ class Comparison:
             self._is_comparing_whole = True
             self.compare_whole(due, partial(self._pause_whole, due), uses_hashes=is_in_doubt)
         for peer in peers:
-            if peer.is_proven and peer.id > self._member.member_id:  # one of the two is enough
-                self._maybe_compare_stored(peer, now)
+            if peer.id > self._member.member_id:  # one of the two is enough
+                self._maybe_compare_stored(peer)
             has_news = is_in_doubt or peer.compared_index < self.trail.applied
             if has_news and not peer.is_asked and not peer.is_foreign and self._member.state.damage.has_file:
                 self.compare_marks([peer], lambda: None)
@@ -176,7 +179,8 @@ class Comparison:
             return True
         if is_in_doubt:
             return not peer.is_proven and self.standing.needs_vote_of(peer.id)
-        return peer.needs_whole and not peer.is_foreign and not self._member.state.damage.is_halted
+        # A member that lacks checksums begins the comparison itself when it has them.
+        return peer.needs_whole and peer.has_sums and self._scans.is_possible
 
     def _pause_whole(self, peers: list[Peer]) -> None:
         now, reading_s = self._member.clock(), self._member.state.backend.live_bytes / WHOLE_BYTES_PER_S
@@ -216,7 +220,7 @@ class Comparison:
         def scanned(sums: Sums | None) -> None:
             has_marks = self._member.state.damage.has_file
             mark = trail.mark(min(question.report.applied, trail.applied)) if has_marks else None
-            done(Answer(self.standing.own_report(), trail.epoch, mark, sums))
+            done(Answer(self.standing.own_report(), trail.epoch, mark, sums, self._scans.is_possible))
 
         if question.span is None:
             scanned(None)
@@ -260,18 +264,23 @@ class Comparison:
         has_equal_records = peer.mark is None or offset == peer.offset
         peer.mark, peer.offset, peer.is_level = ours, offset, ours.revision == theirs.revision
         if not (peer.is_level and has_equal_records):
-            self._differs(peer, Difference(ours.applied, ours.revision))
+            self._differs(peer, Difference(ours.applied, ours.revision), is_in_marks=True)
         elif peer.is_proven:
             self.standing.equals(peer.id, ours.applied)
 
-    def _differs(self, peer: Peer, difference: Difference) -> None:
+    def _differs(self, peer: Peer, difference: Difference, *, is_in_marks: bool = False) -> None:
         peer.proven_at, peer.needs_whole = -math.inf, False
+        if not is_in_marks and not self.standing.knows_difference(peer.id):
+            # Marks have missed it, so they cannot tell on which side the other members are.
+            self.standing.forget_agreements(difference.applied)
+            for other in self._peers.values():
+                other.proven_at, other.whole_at, other.pause_s = -math.inf, 0.0, INTERVAL_S
         self.standing.differs(peer.id, difference)
 
-    def _equals(self, peer: Peer, index: int, epoch: int) -> None:
+    def _equals(self, peer: Peer, index: int, revision: int, epoch: int) -> None:
         """Record equal records. Marks go on from there only if they have been compared since before."""
         if self.standing.equals(peer.id, index):
-            peer.needs_whole = False
+            peer.needs_whole, peer.stored_revision = False, revision
             if peer.mark is not None and peer.epoch == epoch:
                 peer.proven_at = self._member.clock()
 
@@ -290,7 +299,7 @@ class Comparison:
         def compare_sums() -> None:
             answered = [peer for peer in peers if peer.answer is not None]
             undecided.extend(answered)
-            level = [peer for peer in answered if peer.mark is not None and peer.is_level]
+            level = [peer for peer in answered if peer.mark is not None and peer.is_level and peer.has_sums]
             self._gather(level, partial(self._compare_all_sums, undecided, suspect), compare_hashes)
 
         def compare_hashes() -> None:
@@ -321,8 +330,7 @@ class Comparison:
                 undecided.remove(peer)
             elif ours == theirs and ours.compacted is not None:
                 undecided.remove(peer)
-                self._equals(peer, mark.applied, epoch)
-                peer.stored_revision = mark.revision
+                self._equals(peer, mark.applied, mark.revision, epoch)
             elif None not in (ours.compacted, theirs.compacted):
                 suspect[peer] = Difference(mark.applied, mark.revision, is_in_checksums=True)
             done()
@@ -330,18 +338,21 @@ class Comparison:
         span = Span(max(self._member.state.store.compact_revision, 0), mark.revision)
         self._compare_sums(peer, mark, span, compared)
 
-    def _maybe_compare_stored(self, peer: Peer, now: float) -> None:
-        mark = peer.mark
-        assert mark is not None, "a proof without a mark"
-        floor = max(
-            peer.stored_revision,
-            mark.revision - STORED_REVISIONS_MAX,
-            self._member.state.store.compact_revision,
-        )
-        is_due = mark.applied == self.trail.applied or now >= peer.stored_at + STORED_INTERVAL_S
-        if floor < mark.revision and is_due:
-            peer.stored_revision, peer.stored_at = mark.revision, now
-            self._compare_sums(peer, mark, Span(floor, mark.revision, is_whole=False), lambda *_: None)
+    def _maybe_compare_stored(self, peer: Peer) -> None:
+        mark, compacted = peer.mark, self._member.state.store.compact_revision
+        if mark is None or not peer.has_sums or self.standing.differs_from(peer.id):
+            return
+        if peer.stored_revision < compacted:  # the records that the compaction has left were not compared
+            peer.stored_revision, peer.needs_whole = compacted, True
+        floor = peer.stored_revision
+        span = Span(floor, min(mark.revision, floor + STORED_REVISIONS_MAX), is_whole=False)
+
+        def compared(_ours: Sums | None, theirs: Sums | None) -> None:
+            if theirs is not None:
+                peer.stored_revision = max(peer.stored_revision, span.revision)
+
+        if floor < span.revision:
+            self._compare_sums(peer, mark, span, compared)
 
     def _compare_sums(
         self, peer: Peer, mark: Mark, span: Span, done: Callable[[Sums | None, Sums | None], None]
@@ -379,7 +390,7 @@ class Comparison:
                 if theirs not in (None, hashed.own) or peer.id in hashed.ahead:
                     self._differs(peer, Difference(index, hashed.revision))
                 elif theirs is not None and hashed.is_current:
-                    self._equals(peer, index, epochs[peer.id])
+                    self._equals(peer, index, hashed.revision, epochs[peer.id])
                 if theirs is not None and peer.is_foreign:
                     self.standing.heard(_foreign_report(peer.id, index, hashed.hashes))
             done()

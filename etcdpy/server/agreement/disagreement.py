@@ -85,6 +85,8 @@ class Disagreement:
             if _is_majority(group, voters):
                 known = group
         self.majority = known
+        for difference in self.differences.values() if known else ():
+            difference.is_confirmed = False
 
     def _agree_against_us(self, reports: Mapping[int, Report], first: int, second: int) -> bool:
         since = min(self.differences[first].applied, self.differences[second].applied)
@@ -162,10 +164,12 @@ def explains(damaged: Report, other_id: int, difference: Difference, *, is_outvo
 
 
 def is_confirmed(own: Report, reports: Mapping[int, Report], voters: Collection[int], since: int) -> bool:
-    """Return whether a majority of the voters has had the records of a member, at an index or later."""
-    everyone = {**reports, own.member_id: own}
+    """Return whether a member has seen its records on a majority of the voters, at an index or later."""
     group = [
-        one for one in voters if one == own.member_id or agreed_index(everyone, own.member_id, one) >= since
+        one
+        for one in voters
+        if one == own.member_id
+        or (own.agreed.get(one, -1) >= since and not _differ(reports, own.member_id, one))
     ]
     return _is_majority(group, voters)
 

@@ -37,6 +37,7 @@ class Standing:
         self._reports: dict[int, Report] = {}
         self._agreed: dict[int, int] = {}
         self._differed_at: dict[int, int] = {}  # the latest index at which each peer was seen to differ
+        self._counts_from = 0  # equal records at an earlier index prove nothing
         for member_id, difference in stored.differences.items():
             self._log_difference(member_id, difference)
         if not self.is_scrubbed:
@@ -57,11 +58,13 @@ class Standing:
         """Return whether this member or that peer knows of a difference between the two."""
         return member_id in self._stored.differences or self._is_accused_by(member_id)
 
+    def knows_difference(self, member_id: int) -> bool:
+        return member_id in self._stored.differences
+
     def needs_vote_of(self, member_id: int) -> bool:
         """Return whether it is unknown if a peer has had this member's data since the differences."""
         since = max((difference.applied for difference in self._stored.differences.values()), default=0)
-        own = self.own_report()
-        return agreed_index({**self._reports, own.member_id: own}, own.member_id, member_id) < since
+        return self._agreed.get(member_id, -1) < since
 
     def _is_accused_by(self, member_id: int) -> bool:
         return member_id in self._reports and self._member.member_id in self._reports[member_id].opponents
@@ -75,7 +78,7 @@ class Standing:
     def _found(self) -> Found:
         damage = self._member.state.damage
         if not damage.has_file:
-            return Found.INDEX if self._stored.has_bad_index else Found.FILE
+            return Found.INDEX if self._stored.has_bad_index and not self.is_scrubbed else Found.FILE
         if not all(finding.is_record for finding in damage.findings):
             return Found.INDEX
         return Found.RECORDS if damage.is_found else Found.NOTHING
@@ -104,7 +107,7 @@ class Standing:
     def equals(self, member_id: int, index: int) -> bool:
         """Record that all records of a peer were equal at an index. Return False if they differed later."""
         known = self._stored.differences.get(member_id)
-        if index < max(self._differed_at.get(member_id, 0), known.applied if known else 0):
+        if index < max(self._differed_at.get(member_id, 0), known.applied if known else 0, self._counts_from):
             return False
         self._agreed[member_id] = max(index, self._agreed.get(member_id, 0))
         if known is not None:
@@ -112,6 +115,10 @@ class Standing:
             self._member.log.info("the data equals that of a peer again", **_peer(member_id), index=index)
         self.update()
         return True
+
+    def forget_agreements(self, index: int) -> None:
+        """Count a peer as agreeing only if all records are equal at this index or later."""
+        self._agreed, self._counts_from = {}, max(index, self._counts_from)
 
     def state_replaced(self) -> None:
         """Forget what was known about the old database."""

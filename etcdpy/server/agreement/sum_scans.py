@@ -14,7 +14,7 @@ from google_crc32c import extend
 
 from etcdpy.server.comparison_messages import Sums
 from etcdpy.state.mvcc.hash import joined
-from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket
 
 if TYPE_CHECKING:
@@ -49,10 +49,17 @@ class _Scan:
 
     def _run(self, is_compacted: bool) -> Generator[bool, None, None]:
         middle, end = encode_main(self.span.floor + 1), encode_main(self.span.revision + 1)
+        if not self.span.is_whole and not self._is_stored():
+            return
         # Releases of etcd differ in the tombstones that a compaction leaves, and snapshots pass that on.
         compacted = (yield from self._digest(b"", middle, has_tombstones=False)) if is_compacted else None
         recent = yield from self._digest(middle, end, has_tombstones=True)
         self.result = Sums(compacted, recent)
+
+    def _is_stored(self) -> bool:
+        """Return whether the span has been flushed. Only a whole comparison is worth a flush of its own."""
+        last = self.store.backend.last(Bucket.SUMS)
+        return last is not None and main_of(last[0]) >= self.span.revision
 
     def _digest(self, start: bytes, end: bytes, *, has_tombstones: bool) -> Generator[bool, None, int]:
         digest = 0
@@ -82,8 +89,8 @@ class SumScans:
             if other.span == span and other.store is store:
                 other.callers.append(done)
                 return
-        is_stored = store.compact_revision <= span.floor <= span.revision <= store.revision
-        if not is_stored or not self._is_readable(store) or len(self._scans) >= SCANS_MAX:
+        has_span = store.compact_revision <= span.floor <= span.revision <= store.revision
+        if not has_span or not self.is_possible or len(self._scans) >= SCANS_MAX:
             done(None)
             return
         scan = _Scan(store, span)
@@ -99,23 +106,25 @@ class SumScans:
             if not scan.is_flushed:
                 self._end(scan)
 
-        if state.backend.pending_operations:
+        if state.backend.pending_operations and span.is_whole:
             self._timer.call_later(FLUSH_S_MAX, end_unless_flushed)
             state.backend.flush_unless_full(flushed)
         else:
             flushed(None)
 
-    def _is_readable(self, store: Store) -> bool:
-        """Return whether a store may be scanned. LMDB can abort in a scan of a halted member's pages."""
+    @property
+    def is_possible(self) -> bool:
+        """Whether the checksums may be scanned. LMDB can abort in a scan of a halted member's pages."""
         state = self._member.state
-        return store is state.store and not state.damage.is_halted and state.backend.has_all_sums
+        return not state.damage.is_halted and state.backend.has_all_sums
 
     def _step(self) -> bool:
         scan = next((one for one in self._scans if one.is_flushed), None)
         if scan is None:
             return False
         try:
-            if self._is_readable(scan.store) and not scan.hold.is_broken and next(scan.steps, False):
+            is_readable = scan.store is self._member.state.store and self.is_possible
+            if is_readable and not scan.hold.is_broken and next(scan.steps, False):
                 return True
         except READ_ERRORS as error:
             if not self._member.report_damage(error):

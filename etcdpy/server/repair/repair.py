@@ -82,6 +82,9 @@ class Repair:
         self._is_polling = False
         self.received: Snapshot | None = None
         self._source = 0
+        # The members that were asked, and have reported no fault since. An earlier source may still finish.
+        self._asked: set[int] = set()
+        self._refused_index = 0  # of the latest database from any other member
         self._failures = FailedTransfers()
         # The index that a source must have applied, and since when. It does not follow each applied entry,
         # because then all other members would seem to be behind.
@@ -149,6 +152,7 @@ class Repair:
         if member.is_stopped or damage.is_healthy or self.received is not None or self._wanted is None:
             return
         health = {member_id: state for member_id, state in reports.items() if state is not None}
+        self._asked -= {member_id for member_id, state in health.items() if state is not Health.HEALTHY}
         healthy = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
         if not healthy and Health.BEHIND in health.values() and member.clock() < self._wanted[0] + CATCH_UP_S:
             return
@@ -235,6 +239,7 @@ class Repair:
             member.state.damage.move(Cause.PULL)
             self._wanted = (member.clock(), self._oldest_index())
         member.state.lessor.demote()  # a leader that could not hand over would miss revocations
+        self._asked.add(self._source)
         self._calls.request_database(self._source, self._oldest_index(), partial(self._failed, self._source))
 
     def _failed(self, source: int) -> None:
@@ -264,14 +269,22 @@ class Repair:
             self._end_request()
 
     def _end_request(self) -> None:
-        self.received, self._source = None, 0
+        self.received, self._source, self._asked = None, 0, set()
         self._member.propose_empty()  # a leader manages leases again once it has applied this entry
         self.resume()
 
-    def receive(self, head: Snapshot) -> None:
+    def wants_database_of(self, member_id: int) -> bool:
+        return self.is_pulling and self.received is None and member_id in self._asked
+
+    def receive(self, head: Snapshot, sender: int) -> None:
         """Accept a database that has been converted and synced. It is installed on a later tick."""
-        if self.is_pulling and self.received is None:
+        is_wanted = self.wants_database_of(sender)
+        if is_wanted and head.index != self._refused_index:
             self.received, self._received_at = head, self._member.clock()
+        elif self.received is None and not self._member.node.has_unsaved_snapshot:
+            # Files are named by their index, so a wanted transfer may have found this one and kept it.
+            self._refused_index = 0 if is_wanted else head.index
+            self._databases.clean(head.index)
 
     def _maybe_install(self, head: Snapshot, now: float) -> None:
         member, node = self._member, self._member.node
