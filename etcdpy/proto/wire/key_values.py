@@ -10,7 +10,9 @@ from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, read_field
 
 _KEY_TAG: Final = 0x0A
 _CREATE_REVISION_TAG: Final = 0x10
+_MOD_REVISION_TAG: Final = 0x18
 _VERSION_TAG: Final = 0x20
+_VALUE_TAG: Final = 0x2A
 _LEASE_TAG: Final = 0x30
 _FIRST_VERSION: Final = b"\x20\x01"
 
@@ -62,6 +64,32 @@ def decode_numbers(data: bytes) -> tuple[int, int, int]:
         elif tag == _LEASE_TAG:
             lease = decode_varint(data, start)[0]
     return create_revision, version, lease
+
+
+def has_numbers(data: bytes, key: bytes, create_revision: int, version: int, lease: int) -> bool:
+    """A fast path for comparing `key_of` and `decode_numbers`. It is False unless the fields are in order.
+
+    Raises:
+        ValueError, IndexError: the data is malformed.
+    """
+    length, start = decode_varint(data, 1)
+    position = start + length
+    if data[0] != _KEY_TAG or data[position] != _CREATE_REVISION_TAG or data[start:position] != key:
+        return False
+    created, position = decode_varint(data, position + 1)
+    if created != create_revision or data[position] != _MOD_REVISION_TAG:
+        return False
+    position = decode_varint(data, position + 1)[1]
+    if data[position] != _VERSION_TAG:
+        return False
+    counted, position = decode_varint(data, position + 1)
+    if position < len(data) and data[position] == _VALUE_TAG:
+        length, position = decode_varint(data, position + 1)
+        position += length
+    attached = 0
+    if position < len(data) and data[position] == _LEASE_TAG:
+        attached, position = decode_varint(data, position + 1)
+    return counted == version and attached == lease and position == len(data)
 
 
 def is_first_version(data: bytes) -> bool:

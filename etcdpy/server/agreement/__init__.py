@@ -6,7 +6,7 @@ with right checksums. Nothing of a comparison goes into the Raft log.
     trail         the revision and a running digest after each applied entry; these are compared every second
     sum_scans     a digest of all stored checksums, for what was applied before a start or a snapshot
     hashes        HashKV, for etcd, for earlier releases, and where the checksums cannot be compared
-    comparison    the task that runs these comparisons
+    comparison    the task that runs these comparisons; `peer` has its state for each peer
     standing      what follows from their results: stepping aside, an urgent scrub, and who may repair whom
     disagreement  the known differences, their file, and the rules that count a majority
     copies        whether a member may send its database

@@ -1,23 +1,24 @@
 """Compares this member's data with that of its peers.
 
-While entries are applied, a member asks each peer once a second for its mark at a common index. The first
-marks of two epochs only show how far apart the running digests are. What was applied before them is covered
-by one *whole* comparison, which the member that has started or received a database begins. After that, equal
-marks prove that all records are still equal.
+While entries are applied, the member with the lower id asks the other once a second for its mark at a common
+index. The other asks rarely, unless it hears of a difference. The first marks of two epochs only show how far
+apart the running digests are. What was applied before them is covered by one *whole* comparison, which the
+member that has started or received a database begins. After that, equal marks prove that all records are
+still equal.
 
-Marks cover what a member has applied, which bad memory can change before it is stored. So the stored
-checksums of the new revisions are compared too, at a limited rate.
+Marks cover what a member has applied, not what has reached its file. So the same question also compares the
+stored checksums of the new revisions, at a limited rate.
 """
 
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.agreement.disagreement import Difference, Disagreement
 from etcdpy.server.agreement.hashes import HashRound
+from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
@@ -36,74 +37,12 @@ if TYPE_CHECKING:
     Done = Callable[[], None]
 
 INTERVAL_S: Final = 1.0
-# A whole comparison that has not shown equal records is repeated. The pause doubles up to the first limit,
-# and is longer for a large database, so that on average it is not read faster than the second.
-WHOLE_PAUSE_S_MAX: Final = 16.0
+RARE_INTERVAL_S: Final = 30.0
+# Repeated whole comparisons read a large database no faster than this, on average.
 WHOLE_BYTES_PER_S: Final = 10 << 20
 # Stored checksums are compared for at most this many revisions per interval, and the rest waits for a quieter
 # time. Keeping up with a full load would cost a follower several percent of its CPU time.
 STORED_REVISIONS_MAX: Final = 500
-
-
-@dataclass(slots=True, eq=False)
-class Peer:
-    """The comparison with one peer, since this member's database was opened.
-
-    Attributes:
-        answer: its latest answer, or None if the latest question got none.
-        connected_at: when the connection was opened on which it answered. Another release may follow.
-        mark: this member's mark at the latest index that was compared, in the peer's `epoch`.
-        offset: the difference between the two running digests there. It changes only if a member errs.
-        proven_at: when a whole comparison in this epoch was equal, if all marks since have been equal too.
-        needs_whole: no whole comparison has had a result yet. The next one may begin at `whole_at`.
-        stored_revision: the stored checksums have been compared up to this revision.
-    """
-
-    id: int
-    answer: Answer | None = None
-    connected_at: float | None = None
-    epoch: int = 0
-    mark: Mark | None = None
-    offset: int = 0
-    is_level: bool = False  # whether the revisions were equal at `mark`
-    proven_at: float = -math.inf
-    needs_whole: bool = True
-    whole_at: float = 0.0
-    pause_s: float = INTERVAL_S
-    stored_revision: int = 0
-    is_asked: bool = False
-
-    @property
-    def is_foreign(self) -> bool:
-        """Whether it runs etcd or an earlier release, which can be compared only by HashKV."""
-        return self.answer is not None and self.answer.report is None
-
-    @property
-    def has_sums(self) -> bool:
-        """Whether its checksums can be compared, as far as is known."""
-        return self.answer is None or self.answer.has_sums
-
-    @property
-    def is_proven(self) -> bool:
-        return self.proven_at > -math.inf
-
-    @property
-    def compared_index(self) -> int:
-        return 0 if self.mark is None else self.mark.applied
-
-
-class _Gathering:
-    """Calls `done` when the work for each of some peers has ended."""
-
-    def __init__(self, peers: list[Peer], done: Done) -> None:
-        self.left = list(peers)
-        self._done = done
-
-    def end(self, peer: Peer) -> None:
-        if peer in self.left:
-            self.left.remove(peer)
-            if not self.left:
-                self._done()
 
 
 class Comparison:
@@ -128,7 +67,7 @@ class Comparison:
         stored = Disagreement(platform.files, snap_dir, member.log)
         self.standing = Standing(member, stored, scrub, lambda: self.trail.applied)
         self._peers: dict[int, Peer] = {}
-        self._gatherings: list[_Gathering] = []
+        self._gatherings: list[Gathering] = []
         self._poll_at = 0.0
         self._is_comparing_whole = False
 
@@ -155,11 +94,23 @@ class Comparison:
             self._is_comparing_whole = True
             self.compare_whole(due, partial(self._pause_whole, due), uses_hashes=is_in_doubt)
         for peer in peers:
-            if peer.id > self._member.member_id:  # one of the two is enough
-                self._maybe_compare_stored(peer)
-            has_news = is_in_doubt or peer.compared_index < self.trail.applied
-            if has_news and not peer.is_asked and not peer.is_foreign and self._member.state.damage.has_file:
+            if not peer.is_foreign and self._member.state.damage.has_file:
+                self._poll(peer, now, is_in_doubt)
+
+    def _poll(self, peer: Peer, now: float, is_in_doubt: bool) -> None:
+        is_lower = self._member.member_id < peer.id
+        is_due = is_lower or peer.answer is None or now >= peer.asked_at + RARE_INTERVAL_S
+        has_news = is_in_doubt or (is_due and peer.compared_index < self.trail.applied)
+
+        def ask_for_mark() -> None:
+            if has_news and not peer.is_asked:
                 self.compare_marks([peer], lambda: None)
+
+        span = self._next_stored_span(peer) if is_lower and not is_in_doubt else None
+        if span is None:
+            ask_for_mark()
+        else:
+            self._compare_stored(peer, span, ask_for_mark)
 
     def connected_peers(self) -> list[Peer]:
         """Return the other members that have a connection to this one."""
@@ -186,14 +137,13 @@ class Comparison:
         now, reading_s = self._member.clock(), self._member.state.backend.live_bytes / WHOLE_BYTES_PER_S
         self._is_comparing_whole = False
         for peer in peers:
-            peer.whole_at = now + max(peer.pause_s, reading_s)
-            peer.pause_s = min(2 * peer.pause_s, WHOLE_PAUSE_S_MAX)
+            peer.pause_whole(now, reading_s)
 
     def _gather(self, peers: list[Peer], begin: Callable[[Peer, Done], None], done: Done) -> None:
         if not peers:
             done()
             return
-        gathering = _Gathering(peers, done)
+        gathering = Gathering(peers, done)
         self._gatherings.append(gathering)
         for peer in peers:
             begin(peer, partial(gathering.end, peer))
@@ -232,7 +182,8 @@ class Comparison:
         self.standing.heard(report)
         peer = self._peers.get(report.member_id)
         if peer is not None and self.standing.differs_from(peer.id) and not differed:
-            peer.whole_at, peer.pause_s = 0.0, INTERVAL_S
+            peer.hurry_whole()
+            self._poll_at = 0.0
 
     # Marks.
 
@@ -247,13 +198,13 @@ class Comparison:
                 self._compare_mark(peer, answer)
             done()
 
-        peer.is_asked = True
+        peer.is_asked, peer.asked_at = True, self._member.clock()
         self._calls.compare(peer.id, Question(self.standing.own_report()), answered)
 
     def _compare_mark(self, peer: Peer, answer: Answer) -> None:
         if answer.epoch != peer.epoch:
             peer.epoch, peer.mark, peer.proven_at = answer.epoch, None, -math.inf
-            peer.whole_at, peer.pause_s = 0.0, INTERVAL_S
+            peer.hurry_whole()
         if answer.report is not None:
             self._hear(answer.report)
         theirs = answer.mark if self._member.state.damage.has_file else None
@@ -270,11 +221,15 @@ class Comparison:
 
     def _differs(self, peer: Peer, difference: Difference, *, is_in_marks: bool = False) -> None:
         peer.proven_at, peer.needs_whole = -math.inf, False
-        if not is_in_marks and not self.standing.knows_difference(peer.id):
+        is_new = not self.standing.knows_difference(peer.id)
+        if is_new:
+            self._poll_at = 0.0  # tell the peer, and ask the others
+        if is_new and not is_in_marks:
             # Marks have missed it, so they cannot tell on which side the other members are.
             self.standing.forget_agreements(difference.applied)
             for other in self._peers.values():
-                other.proven_at, other.whole_at, other.pause_s = -math.inf, 0.0, INTERVAL_S
+                other.proven_at = -math.inf
+                other.hurry_whole()
         self.standing.differs(peer.id, difference)
 
     def _equals(self, peer: Peer, index: int, revision: int, epoch: int) -> None:
@@ -338,21 +293,29 @@ class Comparison:
         span = Span(max(self._member.state.store.compact_revision, 0), mark.revision)
         self._compare_sums(peer, mark, span, compared)
 
-    def _maybe_compare_stored(self, peer: Peer) -> None:
-        mark, compacted = peer.mark, self._member.state.store.compact_revision
-        if mark is None or not peer.has_sums or self.standing.differs_from(peer.id):
-            return
+    def _next_stored_span(self, peer: Peer) -> Span | None:
+        if peer.mark is None or not peer.has_sums or peer.is_summing:
+            return None
+        compacted = self._member.state.store.compact_revision
         if peer.stored_revision < compacted:  # the records that the compaction has left were not compared
             peer.stored_revision, peer.needs_whole = compacted, True
         floor = peer.stored_revision
-        span = Span(floor, min(mark.revision, floor + STORED_REVISIONS_MAX), is_whole=False)
+        end = min(peer.mark.revision, floor + STORED_REVISIONS_MAX)
+        return Span(floor, end, is_whole=False) if floor < end else None
 
-        def compared(_ours: Sums | None, theirs: Sums | None) -> None:
+    def _compare_stored(self, peer: Peer, span: Span, otherwise: Done) -> None:
+        """Compare a span and the latest marks. Call `otherwise` if this member cannot scan the span yet."""
+
+        def compared(ours: Sums | None, theirs: Sums | None) -> None:
+            peer.is_summing = False
             if theirs is not None:
                 peer.stored_revision = max(peer.stored_revision, span.revision)
+            elif ours is None and self._is_current(peer):
+                otherwise()
 
-        if floor < span.revision:
-            self._compare_sums(peer, mark, span, compared)
+        assert peer.mark is not None, "no common revision"
+        peer.is_summing = True
+        self._compare_sums(peer, peer.mark, span, compared)
 
     def _compare_sums(
         self, peer: Peer, mark: Mark, span: Span, done: Callable[[Sums | None, Sums | None], None]
@@ -370,6 +333,9 @@ class Comparison:
         def answered(ours: Sums, answer: Answer | None) -> None:
             is_valid = answer is not None and answer.epoch == epoch and self._is_current(peer)
             theirs = answer.sums if answer is not None and is_valid else None
+            if answer is not None and self._is_current(peer):
+                peer.answer = answer
+                self._compare_mark(peer, answer)
             if theirs is not None and ours.recent != theirs.recent:
                 self._differs(peer, Difference(mark.applied, mark.revision, is_in_checksums=True))
             done(ours, theirs)

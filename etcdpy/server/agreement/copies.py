@@ -14,7 +14,8 @@ from etcdpy.server.comparison_messages import Found
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.agreement.comparison import Comparison, Peer
+    from etcdpy.server.agreement.comparison import Comparison
+    from etcdpy.server.agreement.peer import Peer
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
 

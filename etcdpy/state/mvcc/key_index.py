@@ -25,7 +25,7 @@ from struct import Struct
 from typing import Final, Protocol
 
 from etcdpy.proto.wire.integers import read_u64
-from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, key_of
+from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, has_numbers, key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 
@@ -158,13 +158,18 @@ def is_true(backend: Backend, key: bytes, entry: bytes) -> bool:
     """Whether a live key's entry has the numbers of its record. One damaged record excuses the entry."""
     record = entry[:REVISION_BYTES]
     data = backend.unchecked_record(record)  # equal numbers make the checksum unnecessary
-    if data is not None and record_key(data) == key and describes(entry, record, data):
-        return True
+    if data is not None and is_entry(entry):
+        create_revision, version, lease, _ = decode_live_entry(entry)
+        try:
+            if has_numbers(data, key, create_revision, version, lease):
+                return True
+        except (IndexError, ValueError):
+            pass
     try:
-        backend.get(_KEY, record)
+        data = backend.get(_KEY, record)
     except DamagedRecord:
         return True
-    return False
+    return data is not None and record_key(data) == key and describes(entry, record, data)
 
 
 def checked_meta(backend: Backend, key: bytes, entry: bytes | None) -> KeyMeta | None:

@@ -8,8 +8,6 @@ applier checks everything that can fail before it writes.
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from google_crc32c import extend
-
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
@@ -31,10 +29,10 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.range_reader import RangeReader
     from etcdpy.state.mvcc.store import Store
 
-_KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
-# Compiled code calls a `Final` without looking it up.
-_extend: Final = extend
+# The digest of a transaction depends on the order of its records, and has 32 bits.
+_DIGEST_FACTOR: Final = 1_000_003
+_DIGEST_MASK: Final = 0xFFFFFFFF
 # Maximum number of deleted keys that one span in `WriteTxn.key_spans` summarizes.
 _SPAN_EVENTS: Final = 256
 
@@ -68,7 +66,7 @@ class WriteTxn:
         self._events: list[Event] = []
         self._spans: list[tuple[bytes, bytes]] | None = None
         self._changes = 0
-        self._digest = self._main & 0xFFFFFFFF  # the record of a deletion does not contain its revision
+        self._digest = self._main & _DIGEST_MASK  # the record of a deletion does not contain its revision
         self._metrics = store.metrics
         self._operations = 0
         # The key and index entry cached by `current_before_write`. Valid until the first write.
@@ -177,8 +175,7 @@ class WriteTxn:
                 previous = entry[:REVISION_BYTES]
             link(backend, revision, entry, depth + 1)
         data = encode_key_value(key, create_revision, main, version + 1, value, lease)
-        backend.put(_KEY, revision, data)
-        self._digest = _extend(self._digest, data)
+        self._put_record(revision, data)
         backend.put(_INDEX, key, encode_entry(revision, create_revision, version + 1, lease, depth + 1))
         if previous is None:
             self._store.counts.add(key)
@@ -235,9 +232,7 @@ class WriteTxn:
         revision = encode_revision(self._main, self._changes)
         _, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)
-        record = encode_deleted(key)
-        backend.put(_KEY, revision + TOMBSTONE_MARK, record)
-        self._digest = _extend(self._digest, record)
+        self._put_record(revision + TOMBSTONE_MARK, encode_deleted(key))
         backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
         self._store.counts.remove(key)
         if lease:
@@ -245,6 +240,10 @@ class WriteTxn:
         data = encode_deleted(key, self._main)
         self._changes += 1
         self._events.append(Event(DELETE, key, data, self._main, False, lease, entry[:REVISION_BYTES]))
+
+    def _put_record(self, revision: bytes, data: bytes) -> None:
+        checksum = self._backend.put_record(revision, data)
+        self._digest = (self._digest * _DIGEST_FACTOR + checksum) & _DIGEST_MASK
 
     def end(self) -> list[Event]:
         """Publish the changes, if any, as the store's next revision, and return their events."""

@@ -22,11 +22,28 @@ DIGEST_MASK: Final = (1 << 48) - 1
 # Compiled code calls a `Final` without looking it up.
 _crc: Final = value
 
+# Records with their checksums, by revision.
+Summed = dict[bytes, tuple[bytes, int]]
+
+
+def record_crc(data: bytes) -> int:
+    number: int = _crc(data)
+    return number
+
+
+def sum_rows(rows: list[Row], summed: Summed | None) -> list[Row]:
+    """Return the SUMS rows of records. A checksum in `summed` is used if it is that of the same object."""
+    sums: list[Row] = []
+    for key, data in rows:
+        known = None if summed is None else summed.get(key)
+        number = known[1] if known is not None and known[0] is data else record_crc(data)
+        sums.append((key, number.to_bytes(4, "big")))
+    return sums
+
 
 def record_sum(data: bytes) -> bytes:
     """Return the checksum of a record, as it is stored in SUMS."""
-    number: int = _crc(data)
-    return number.to_bytes(4, "big")
+    return record_crc(data).to_bytes(4, "big")
 
 
 def _matches(data: bytes, stored_sum: bytes) -> bool:

@@ -13,12 +13,15 @@ from typing import Any, Final
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
+from etcdpy.storage.backend.checksums import record_crc
 from etcdpy.storage.backend.long_keys import CHUNK, Row
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
 from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
 _KEY: Final = Bucket.KEY.value
+# The flush computes the checksums of further records again. Growing or freeing a larger dict would block.
+SUMMED_MAX: Final = 16_384
 
 
 class Layers:
@@ -59,6 +62,14 @@ class Layers:
     def put(self, bucket: int, key: bytes, value: bytes) -> None:
         assert key, "a key has at least one byte"
         self._open.values[bucket][key] = value
+
+    def put_record(self, revision: bytes, data: bytes) -> int:
+        """Like `put` for the KEY bucket, but return the record's checksum. The flush stores that one."""
+        batch, number = self._open, record_crc(data)
+        batch.values[_KEY][revision] = data
+        if len(batch.summed) < SUMMED_MAX:
+            batch.summed[revision] = (data, number)
+        return number
 
     def delete(self, bucket: int, key: bytes) -> None:
         self._open.values[bucket][key] = None

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from zlib import crc32
 
 from etcdpy.storage.backend import BackendClosed, BackendCorrupt, BackendError, Bucket, DamagedRecord
-from etcdpy.storage.backend.checksums import record_sum
+from etcdpy.storage.backend.checksums import record_crc, record_sum
 from etcdpy.storage.backend.committer import call_all, ignore
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.testing.simulation.database import Database, Tables, View
@@ -104,6 +104,10 @@ class MemoryBackend(Tables):
             insort(self._ordered[bucket], key)
         values[key] = value
         self._changes.append((bucket, key, value))
+
+    def put_record(self, revision: bytes, data: bytes) -> int:
+        self.put(_KEY, revision, data)
+        return record_crc(data)
 
     def delete(self, bucket: int, key: bytes) -> None:
         if bucket == _KEY:

@@ -323,11 +323,12 @@ class Simulator:
 
 
 def _has_compared(process: Process) -> bool:
-    """Return whether a member has compared everything that it has applied with all of its peers."""
+    """Return whether a member has compared everything that it has applied with the peers that it polls."""
     comparison = process.runtime.background.comparison
     return all(
         not peer.needs_whole and peer.compared_index == comparison.trail.applied
         for peer in comparison.connected_peers()
+        if peer.id > process.machine.id
     )
 
 
