@@ -33,8 +33,9 @@ class Scene(Cluster):
     def __init__(self, **settings):
         super().__init__(scrub_period_s=0, feature_gates="", **settings)
         self.first_leader, self.wrong, self.right = self.roles
+        # The store checker must allow a copy of a database that once had a wrong record.
         self.first_leader.world.has_divergence = True
-        for process in list(self.processes):
+        for process in self.processes:
             process.backend._digested = process.backend._digested - {Bucket.KEY}
         self.put(self.first_leader, KEY, b"1")
         self.run_for(3)
@@ -415,6 +416,7 @@ def test_watchers_end_if_a_database_with_fewer_revisions_replaces_theirs():
 
 def test_an_idle_cluster_asks_nothing():
     scene = Scene()
+    scene.run_for(comparison.RARE_INTERVAL_S)
     with patch.object(type(scene.wrong.peers.calls), "compare") as compare:
         scene.run_for(60)
         compare.assert_not_called()
@@ -428,7 +430,7 @@ def test_an_idle_cluster_does_not_keep_asking_a_member_without_checksums():
     is_possible = property(lambda scans: scans._member is not scene.wrong.member)
     with patch.object(SumScans, "is_possible", is_possible):
         scene.restart(scene.right)
-        scene.run_for(10)
+        scene.run_for(comparison.RARE_INTERVAL_S + 10)
         with patch.object(type(scene.wrong.peers.calls), "compare") as compare:
             scene.run_for(60)
     compare.assert_not_called()

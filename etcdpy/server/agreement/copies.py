@@ -77,11 +77,16 @@ class Copies:
         if obstacle := self.obstacle(recipient):
             done(obstacle)
             return
-        since = self._member.clock() - PROOF_S
-        peers = [one for one in self._comparison.connected_peers() if one.proven_at < since]
-        self._comparison.compare_whole(
-            peers, lambda: done(self.obstacle(recipient)), uses_hashes=True, spared=recipient.id
-        )
+        comparison, peers = self._comparison, self._comparison.connected_peers()
+
+        def compare_unproven() -> None:
+            since = self._member.clock() - PROOF_S
+            unproven = [peer for peer in peers if peer.answer is not None and peer.proven_at < since]
+            comparison.compare_whole(
+                unproven, lambda: done(self.obstacle(recipient)), uses_hashes=True, spared=recipient.id
+            )
+
+        comparison.compare_marks(peers, compare_unproven)  # a proof is void if the peer has restarted
 
     def check_entries(self, recipient: Recipient, index: int, done: Checked) -> None:
         """Compare the entries up to that of an open snapshot."""

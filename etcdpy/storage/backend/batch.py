@@ -14,7 +14,6 @@ from time import sleep
 from typing import Final
 
 from etcdpy.storage.backend.buckets import BUCKET_COUNT, CONSISTENT_INDEX, TERM, Bucket
-from etcdpy.storage.backend.checksums import Summed
 from etcdpy.storage.backend.shelves import MISSING, SHELF_KEYS_MAX, Changes, Shelves, between
 
 # For up to this many new keys in a block, inserting them one by one is faster than re-sorting the block.
@@ -142,7 +141,7 @@ class Batch:
         self.overlays = [Overlay() for _ in range(BUCKET_COUNT)]
         # The overlays' dicts, cached to save an attribute access per lookup.
         self.values = [overlay.values for overlay in self.overlays]
-        self.summed: Summed = {}
+        self.summed: dict[bytes, tuple[bytes, int]] = {}
         self.consistent_index = 0
         self.consistent_term = 0
         self.shelved = 0

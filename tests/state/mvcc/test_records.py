@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.wire.key_values import decode_numbers, encode_deleted, encode_key_value, key_of
+from etcdpy.proto.wire.key_values import decode_numbers, encode_deleted, encode_key_value, has_numbers, key_of
 from etcdpy.proto.wire.protobuf import encode_varint
 from tests.support.groups import examples
 
@@ -68,3 +68,17 @@ def test_tombstone_is_encoded_as_by_protobuf() -> None:
 def test_key_value_of_the_formats_reference() -> None:
     assert encode_key_value(b"k0", 6, 11, 2, b"v10") == bytes.fromhex("0a026b301006180b20022a03763130")
     assert key_of(b"") == b""
+
+
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
+@given(st.binary(min_size=1, max_size=300), POSITIVE, POSITIVE, st.binary(max_size=300), INT64)
+def test_the_fast_comparison_of_numbers_equals_the_general_one(
+    key: bytes, create_revision: int, version: int, value: bytes, lease: int
+) -> None:
+    data = encode_key_value(key, create_revision, create_revision, version, value, lease)
+    fields = (key, create_revision, version, lease)
+    for place, other in enumerate((key + b"x", create_revision ^ 1, version ^ 1, lease ^ 1, None)):
+        asked = (*fields[:place], other, *fields[place + 1 :])[:4]
+        assert (
+            has_numbers(data, *asked) == ((key_of(data), *decode_numbers(data)) == asked) == (other is None)
+        )
