@@ -561,7 +561,7 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     except StartError as error:
         text = error_text(error)
         if isinstance(error, _DAMAGED_DATA):
-            text = with_way_out(text, config.data_dir)
+            text = with_way_out(text, config.data_dir, config.wal_dir)
         log.error("failed to start etcd", error=text)
         return _exit_status(error)
     except Exception as error:

@@ -6,18 +6,23 @@ import asyncio
 import os
 import re
 import shutil
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy import embed
+from etcdpy.commands.utl.data_directory import create_log, finish_log
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.raft.messages import ConfState, HardState, Snapshot
+from etcdpy.server.member import Identity
+from etcdpy.server.startup.bootstrap import DataDirectoryError, layout
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.bolt import write_file
 from etcdpy.testing.cluster import MemberFailed
+from tests.commands.utl.salvaging import serve
 from tests.support.client import Client
 from tests.support.server import Server
 
@@ -141,6 +146,24 @@ def test_a_single_member_is_advised_to_salvage(directory: Path) -> None:
     with pytest.raises(BackendCorrupt, match=f"`etcdpyutl salvage {directory} --data-dir=NEW`") as refused:
         run_member(directory, 1)
     assert "add it again" not in str(refused.value)
+
+
+def test_the_advice_names_a_separate_log(tmp_path: Path) -> None:
+    data, log = tmp_path / "data", tmp_path / "log"
+    serve(data, wal_dir=log)
+    (data / "member" / "snap" / "db").write_bytes(b"garbage!" * 5000)
+    with pytest.raises(BackendCorrupt, match=f"NEW --from-wal-dir={log} --wal-dir=NEW_WAL_DIR`"):
+        serve(data, wal_dir=log)
+
+
+def test_a_learner_is_not_told_that_it_has_the_last_copy(tmp_path: Path) -> None:
+    config = replace(Config.for_test(tmp_path), auto_maintenance=False)
+    where = layout(config)
+    where.snap_dir.mkdir(parents=True)
+    head = Snapshot(5, 2, ConfState(voters=[1], learners=[2]), b"")
+    finish_log(where, create_log(where, Identity(2, 9)), head, [], HardState(2, 0, 5))
+    with pytest.raises(DataDirectoryError, match="Remove this member from the cluster"):
+        asyncio.run(embed.start(config, Logger.silent()))
 
 
 def test_the_advice_has_conditions_if_the_size_of_the_cluster_is_unknown(directory: Path) -> None:

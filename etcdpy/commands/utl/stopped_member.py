@@ -20,6 +20,7 @@ from etcdpy.raft.messages import EntryType, HardState
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.member import Identity
+from etcdpy.server.startup.bootstrap import restored_snapshot
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import Membership, MembershipError
 from etcdpy.state.cluster.v2_format import load_store
@@ -93,6 +94,8 @@ def read_member(layout: Layout) -> StoppedMember:
         )
     snapshot = _newest_snapshot(layout)
     recovered = _read_log(layout, snapshot)
+    if snapshot is None and (snapshot := restored_snapshot(recovered)) is not None:
+        recovered = _read_log(layout, snapshot)
     metadata = Metadata.FromString(recovered.metadata)
     state = recovered.hard_state
     return StoppedMember(

@@ -5,6 +5,7 @@ A restore begins a new cluster, so it is the wrong remedy for one member of seve
 
 from __future__ import annotations
 
+from shlex import quote
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -14,20 +15,28 @@ _REPLACE = "remove this member from the cluster and add it again with an empty d
 _SALVAGE = "etcdpyutl salvage"
 
 
-def way_out(data_dir: Path, *, is_alone: bool | None) -> str:
+def way_out(data_dir: Path, wal_dir: Path | None, *, is_alone: bool | None, has_log: bool = True) -> str:
     """Return the advice as sentences, without the last period.
 
     Args:
         is_alone: whether the member has the only copy of the data. None if that is unknown.
     """
-    rescue = f"keep what is intact with `{_SALVAGE} {data_dir} --data-dir=NEW`, or restore a backup"
+    command = f"{_SALVAGE} {quote(str(data_dir))} --data-dir=NEW"
+    is_log_apart = wal_dir not in (None, data_dir / "member" / "wal")
+    if not has_log:
+        command += " --allow-missing-log"
+    elif is_log_apart:
+        command += f" --from-wal-dir={quote(str(wal_dir))}"
+    if is_log_apart:
+        command += " --wal-dir=NEW_WAL_DIR"
+    rescue = f"keep what is intact with `{command}`, or restore a backup"
     if is_alone is None:
         return f"If the cluster has other voting members, {_REPLACE}. If this is the only one, {rescue}"
     return f"No other member can replace this data: {rescue}" if is_alone else _REPLACE.capitalize()
 
 
-def with_way_out(text: str, data_dir: Path) -> str:
+def with_way_out(text: str, data_dir: Path, wal_dir: Path | None) -> str:
     """Append the advice for a cluster of unknown size to an error's text, unless the text has advice."""
     if _SALVAGE in text or _REPLACE in text.lower():
         return text
-    return f"{text.removesuffix('.')}. {way_out(data_dir, is_alone=None)}"
+    return f"{text.removesuffix('.')}. {way_out(data_dir, wal_dir, is_alone=None)}"

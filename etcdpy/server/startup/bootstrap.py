@@ -17,10 +17,11 @@ from typing import TYPE_CHECKING
 from etcdpy.foundation.fsync import sync_name
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.proto.etcdserver_pb2 import Metadata
+from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.config import Config as RaftConfig
-from etcdpy.raft.messages import Entry, EntryType, HardState
+from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
 from etcdpy.raft.raw_node import RawNode
 from etcdpy.server import member_log
 from etcdpy.server.apply.alarms import Alarms
@@ -42,7 +43,9 @@ from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_v
 from etcdpy.server.state import State
 from etcdpy.state.auth import AuthStore
 from etcdpy.state.cluster.bootstrap import Cluster, initial_conf_changes
+from etcdpy.state.cluster.member import decode_context
 from etcdpy.state.cluster.membership import Membership
+from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 from etcdpy.state.cluster.version import Version
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store
@@ -57,7 +60,6 @@ if TYPE_CHECKING:
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
     from etcdpy.server.platform import Databases, Limits, Platform, StatePlatform
     from etcdpy.state.cluster.member import MemberRecord
     from etcdpy.storage.backend import Backend
@@ -311,7 +313,8 @@ def _stand_in_state(
     if not config.force_new_cluster:
         backend = platform.databases.open_stand_in()
         membership = fill_stand_in(backend, snapshot, recovered, config.max_learners)
-        is_alone = len(membership.voters) == 1 if membership.voters else None
+        voters = membership.conf_state().voters
+        is_alone = voters == [_identity(recovered.metadata).member_id] if voters else None
         if config.auto_maintenance and len(membership) > 1:
             state = build_state(config, backend, platform)
             state.damage.add(Finding(str(error)))
@@ -320,7 +323,7 @@ def _stand_in_state(
             return state
         backend.abandon()
     kind = LostDatabase if isinstance(error, LostDatabase) else BackendCorrupt
-    raise kind(f"{error}. {way_out(config.data_dir, is_alone=is_alone)}") from error
+    raise kind(f"{error}. {way_out(config.data_dir, config.wal_dir, is_alone=is_alone)}") from error
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
@@ -394,7 +397,8 @@ def check_no_database(where: Layout, databases: Databases) -> None:
     if index:
         raise DataDirectoryError(
             f"{where.backend} is at index {index}, but there is no log in {where.wal_dir}: is it elsewhere "
-            f"(--wal-dir)? Without it, the member cannot start. {way_out(where.data_dir, is_alone=None)}"
+            "(--wal-dir)? Without it, the member cannot start. "
+            + way_out(where.data_dir, where.wal_dir, is_alone=None, has_log=False)
         )
 
 
@@ -583,7 +587,30 @@ def _open_log(
         if recovered.hard_state is not None and recovered.hard_state.commit >= snapshot.metadata.index:
             return snapshot, wal_log, recovered
         wal_log.close()
-    return (None, *open_at(wal.SnapshotRecord(0, 0, None)))
+    wal_log, recovered = open_at(wal.SnapshotRecord(0, 0, None))
+    restored = restored_snapshot(recovered)
+    if restored is None:
+        return None, wal_log, recovered
+    wal_log.close()
+    return (restored, *open_at(snapshot_record(restored)))
+
+
+def restored_snapshot(recovered: wal.Recovered) -> WireSnapshot | None:
+    """Rebuild a restore's snapshot from a log that was read from its beginning. None if it has no restore.
+
+    The entries before that snapshot only add the members. They must not pass for the whole history, or this
+    member and those that it sends them to would lack the restored data.
+    """
+    record, state = recovered.next_snapshot, recovered.hard_state
+    if record is None or record.term != BOOTSTRAP_TERM or state is None or state.commit < record.index:
+        return None
+    entries = raft_codec.decode_entries(recovered.encoded[: record.index])
+    changes = (raft_codec.decode_conf_change(entry.data) for entry in entries if entry.type)
+    members = {change.node_id: decode_context(change.context).member for change in changes}
+    head = Snapshot(
+        record.index, record.term, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
+    )
+    return WireSnapshot.FromString(raft_codec.encode_snapshot(head))
 
 
 def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None:
@@ -600,7 +627,7 @@ def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None
             f"{backend.path} is the database of member {stored_ids[0]:x} of cluster {stored_ids[1]:x}, but "
             f"the log in {where.wal_dir} is that of member {ids[0]:x} of cluster {ids[1]:x}: use a "
             "data directory and a WAL directory of the same member. Otherwise this data cannot be used. "
-            + way_out(where.data_dir, is_alone=None)
+            + way_out(where.data_dir, where.wal_dir, is_alone=None)
         )
 
 
@@ -616,7 +643,7 @@ def _check_log_end(log: wal.Log, backend: Backend, where: Layout) -> None:
         raise DataDirectoryError(
             f"adjusted commit index {applied} exceeds the last WAL entry index {last}: {log.directory} has "
             f"lost entries that {backend.path} contains, or is another member's. "
-            + way_out(where.data_dir, is_alone=True)
+            + way_out(where.data_dir, where.wal_dir, is_alone=True)
         )
 
 

@@ -76,7 +76,8 @@ class Recovered:
     """The contents of a log after a snapshot.
 
     `encoded` holds the entries as they were written. If a torn write was removed, `discarded` describes it,
-    and `repaired` is the path of a copy of the original segment.
+    and `repaired` is the path of a copy of the original segment. `next_snapshot` is the first snapshot
+    record after the one at which the log was opened.
     """
 
     metadata: bytes
@@ -84,6 +85,7 @@ class Recovered:
     encoded: list[bytes]
     repaired: Path | None = None
     discarded: DiscardedTail | None = None
+    next_snapshot: SnapshotRecord | None = None
 
     @property
     def entries(self) -> list[raft_pb2.Entry]:
@@ -165,6 +167,7 @@ class Recovery:
         self._terms: list[int] = []
         self._snapshot = snapshot
         self._snapshot_found = False
+        self._next_snapshot: SnapshotRecord | None = None
         self._term_at_snapshot = 0  # term of the entry at the snapshot's index, or 0 if there is none
         self._path: Path
         self._offset = 0
@@ -222,7 +225,7 @@ class Recovery:
             # written to the log, because a lower term after these entries would look like corruption.
             state = raft_pb2.HardState(term=self._terms[-1], vote=0, commit=state.commit)
             self.hard_state, self.hard_state_bytes = state, state.SerializeToString()
-        return Recovered(self.metadata, state, self.encoded)
+        return Recovered(self.metadata, state, self.encoded, next_snapshot=self._next_snapshot)
 
     def _corrupt(self, reason: str) -> CorruptRecord:
         return CorruptRecord(self._path, self._offset, reason)
@@ -282,6 +285,8 @@ class Recovery:
 
     def _read_snapshot(self, body: bytes) -> None:
         record = _decode_snapshot(self._path, self._offset, body)
+        if record.index > self._snapshot.index and self._next_snapshot is None:
+            self._next_snapshot = record
         if record.index != self._snapshot.index:
             return
         if record.term != self._snapshot.term:
