@@ -110,6 +110,7 @@ SALVAGE_FLAGS = (
     Flag(
         "from-wal-dir", "", "Path to the WAL directory of the source (use its data directory if none given)"
     ),
+    Flag("allow-missing-log", False, "Go on if the log is lost, without the writes that only it had"),
     Flag("bump-revision", 1_000_000_000, "How much to increase the last known revision", unsigned=True),
     Flag("root-password-file", "", "File with a new password for the user root, if the old one is lost"),
 )

@@ -12,10 +12,14 @@ import lmdb
 import pytest
 
 from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Role, User
-from etcdpy.server.startup.bootstrap import lock_data_directory
+from etcdpy.raft import codec
+from etcdpy.raft.messages import Entry, EntryType, HardState
+from etcdpy.server.startup.bootstrap import LostDatabase, lock_data_directory
 from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage import wal
 from etcdpy.storage.backend.environment import ENGINE
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl
@@ -50,6 +54,7 @@ from tests.support.groups import sized
 pytestmark = pytest.mark.lengthy
 
 BLOCK = 4096
+BUMP = "--bump-revision=2000000000"
 
 
 @dataclass
@@ -186,7 +191,7 @@ def test_truncated_database_keeps_its_readable_records(
 ) -> None:
     os.truncate(data / DATABASE, int(share * (data / DATABASE).stat().st_size))
     rest = (data / DATABASE).read_bytes()
-    result = salvage(utl, data)
+    result = salvage(utl, data, BUMP)
     readable = [key for key, record in truth.keys.items() if record.SerializeToString() in rest]
     readable = [key for key in readable if key != b"large"]  # its leaf, index entry and checksum may be lost
     for key in [*readable, b"recent/00", b"tail"]:
@@ -314,7 +319,7 @@ def test_directory_of_an_earlier_release_is_salvaged(utl: Utl, release: Path) ->
     zero_pages(data, "index")
     assert salvage(utl, data).served.content() == truth.content()
     shutil.rmtree(data / "member/wal")
-    served = salvage(utl, data).served  # without the last writes, which are only in the log
+    served = salvage(utl, data, "--allow-missing-log").served  # without the last writes
     assert (served.users[b"root"], served.is_auth_enabled) == (truth.users[b"root"], True)
     stored = (data / DATABASE).read_bytes()
     flushed = {key: record for key, record in truth.keys.items() if record.SerializeToString() in stored}
@@ -350,7 +355,7 @@ def test_lost_end_of_the_log_is_reported(utl: Utl, data: Path, damage: str) -> N
         os.truncate(segment(data), segment(data).read_bytes().index(b"uncommitted"))
     else:
         shutil.rmtree(data / "member/wal")
-    result = salvage(utl, data)
+    result = salvage(utl, data, "--allow-missing-log")
     assert (b"last" in result.served.keys, b"tail" in result.served.keys) == (True, False)
     assert not result.report["isListComplete"]
 
@@ -403,6 +408,70 @@ def test_bad_arguments_create_nothing(utl: Utl, data: Path, flags: str, message:
     assert result.code != 0
     assert message in result.error_text
     assert set(utl.directory.rglob("*")) == before
+
+
+def test_missing_log_is_refused_by_default(utl: Utl, data: Path) -> None:
+    shutil.rmtree(data / "member/wal")
+    error = utl.run("salvage", data, "--data-dir=new").error_text
+    assert "--from-wal-dir" in error
+    assert "--allow-missing-log" in error
+    assert not (utl.directory / "new").exists()
+
+
+@pytest.mark.parametrize("was_started", [False, True])
+def test_lost_revision_of_a_restored_member_needs_a_bump(utl: Utl, data: Path, was_started: bool) -> None:
+    (data / DATABASE).unlink()
+    if was_started:  # that leaves an empty database
+        with pytest.raises(LostDatabase):
+            serve(data)
+    assert "Pass a --bump-revision" in utl.run("salvage", data, "--data-dir=new").error_text
+    assert not (utl.directory / "new").exists()
+    result = salvage(utl, data, BUMP)
+    assert result.served.revision > 2_000_000_000
+    assert not result.report["isListComplete"]
+
+
+def test_restored_member_without_its_snapshots_needs_its_database(
+    utl: Utl, data: Path, truth: Served
+) -> None:
+    for path in (data / "member/snap").glob("*.snap"):
+        path.unlink()
+    utl.run_ok("verify", data)
+    assert read_member(resolve_layout(str(data), "")).snapshot_index == 1
+    assert serve(data).content() == truth.content()
+    shutil.rmtree(data / "member/snap")
+    with pytest.raises(LostDatabase, match="etcdpyutl salvage"):
+        serve(data)
+    assert "before the raft snapshot at 1" in utl.run("verify", data).output
+
+
+@pytest.mark.parametrize("has_database", [True, False])
+def test_entries_that_a_hole_may_have_replaced_are_in_doubt(utl: Utl, has_database: bool) -> None:
+    data = utl.directory / "data"
+    serve(data)
+    *users, enable = salvaging.accounts()
+    apply(data, users)
+    layout = resolve_layout(str(data), "")
+    term = read_member(layout).hard_state.term
+    log, _ = wal.Log.open(layout.wal_dir, wal.SnapshotRecord())
+    last = log.last_index
+
+    def write(term: int, first: int, commit: int, *requests: bytes) -> None:
+        entries = [Entry(term, index, EntryType.NORMAL, one) for index, one in enumerate(requests, first)]
+        encoded = [(entry.index, codec.encode_entry(entry)) for entry in entries]
+        log.append(encoded, codec.encode_hard_state(HardState(term, 0, commit)), sync=True)
+
+    write(term, last + 1, last, put(b"dead", b""), put(b"dead too", b""))
+    write(term + 1, last + 1, last + 1, enable)
+    write(term + 1, last + 2, last + 2, request("put", pb.PutRequest(key=b"later"), auth_revision=7))
+    log.close()
+    replace_in(segment(data), enable, bytes(len(enable)))
+    if not has_database:
+        (data / DATABASE).unlink()
+    result = salvage(utl, data)
+    assert result.report["missingEntries"] == [{"first": last + 1, "last": last + 1}]
+    assert (result.fates[b"dead"], b"dead too" in result.served.keys) == ("uncertain", False)
+    assert (result.served.is_auth_enabled, result.report["isListComplete"]) == (True, False)
 
 
 def test_running_member_is_refused(utl: Utl, data: Path) -> None:

@@ -48,6 +48,11 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
     cluster, target = read_member_flags(options)
     _check_flags(options, cluster)
     _check_directories(source, target, has_wal_flag=bool(options.text("from-wal-dir")))
+    if not wal.exists(source.wal_dir) and not options.is_set("allow-missing-log"):
+        raise CommandError(
+            f"{source.wal_dir} holds no log, so writes would be lost. If the member has a --wal-dir, pass "
+            "it as --from-wal-dir. If the log is lost, pass --allow-missing-log"
+        )
     root_hash = _read_root_password(options.text("root-password-file"))
     # The report is printed only when the directory is complete, and the scratch database is gone by then.
     with (
@@ -59,6 +64,13 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
             _scratch_database(staging.data_dir / "scratch.db") as scratch,
             rebuilt(source, scratch, staging.data_dir, root_hash) as salvaged,
         ):
+            if salvaged.has_lost_bump and "bump-revision" not in options.given:
+                raise CommandError(
+                    "the last revision is unknown, and an earlier restore or salvage may have raised it far "
+                    f"above {salvaged.highest_revision}, the highest one found. Pass a --bump-revision above "
+                    "every revision that clients have seen, or watchers will miss events. By default, each "
+                    f"salvage adds {options.number('bump-revision')}"
+                )
             revision = salvaged.highest_revision + options.number("bump-revision")
             _write_member(salvaged, staging, cluster, revision)
             keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count

@@ -53,8 +53,10 @@ class Log:
     Attributes:
         snapshots: the intact raft snapshots, newest first.
         snapshot_index: the index of the newest raft snapshot that the log or a file's name mentions.
+        restored_index: the index of the raft snapshot that a restore has written, or 0.
         warnings: the damage that was found.
         unchecked: the indexes of the entries that follow a hole.
+        doubtful: the indexes of the entries that a new leader may have overwritten inside a hole.
         has_bad_end: whether the log ends in an unreadable record.
     """
 
@@ -66,6 +68,10 @@ class Log:
         self.snapshots: list[raft_pb2.Snapshot] = []
         self.warnings: list[str] = []
         self.unchecked: set[int] = set()
+        self.doubtful: set[int] = set()
+        self.restored_index = 0
+        self._commit_before_hole: int | None = None
+        self._end_chains: tuple[int, ...] = ()
         self.has_bad_end = False
         self._may_be_restored = self._follows_damage = False
         names = list_segments(wal.RealFiles(), layout.wal_dir) if layout.wal_dir.is_dir() else []
@@ -120,6 +126,8 @@ class Log:
             computed = tuple(extend(crc, frame.body) for crc in chains)
             following = None if frame.crc in computed else _frame_at(data, frame.end)
             if frame.kind is RecordKind.CRC and not frame.body:
+                if not offset and frame.crc not in self._end_chains:  # a segment, or its end, is missing
+                    self._note_hole()
                 chains = (frame.crc,)
                 if following is not None and extend(frame.crc, following.body) != following.crc:
                     chains = (*computed, frame.crc)
@@ -133,6 +141,7 @@ class Log:
                 self._note_damage(path, offset)
                 chains = (frame.crc,)
             offset = frame.end
+        self._end_chains = chains
         self.has_bad_end |= not is_read and self._is_unreadable_after(path, offset)
         if not end:
             self._note_damage(path, 0)
@@ -142,7 +151,12 @@ class Log:
         with path.open("rb") as file:
             return not read_blocks(file.fileno(), 2 * FIELD_BYTES, offset)[1]
 
+    def _note_hole(self) -> None:
+        if self._commit_before_hole is None:
+            self._commit_before_hole = self.commit
+
     def _note_damage(self, path: Path, offset: int) -> None:
+        self._note_hole()
         if not self._follows_damage:
             self.warnings.append(f"{path} has a torn or damaged record at offset {offset}")
         self._follows_damage = self.has_bad_end = True
@@ -168,6 +182,12 @@ class Log:
             return  # a part of a value that looks like a log
         if entry.Index <= self.last_index:  # a new leader has overwritten these
             self._scratch.execute("DELETE FROM log WHERE number >= ?", (entry.Index,))
+            self.doubtful = {index for index in self.doubtful if index < entry.Index}
+        if self._commit_before_hole is not None and entry.Term > self._last_term:
+            query = "SELECT number FROM log WHERE number > ? AND term > ?"
+            rows = self._scratch.execute(query, (self._commit_before_hole, BOOTSTRAP_TERM))
+            self.doubtful.update(row[0] for row in rows)
+        self._commit_before_hole = None
         self._scratch.execute("INSERT INTO log VALUES (?, ?, ?)", (entry.Index, entry.Term, body))
         self.last_index, self._last_term = entry.Index, entry.Term
         self._follows_damage = self.has_bad_end = False
@@ -175,7 +195,8 @@ class Log:
             self.unchecked.add(entry.Index)
 
     def _read_mark(self, index: int, term: int) -> None:
-        self._may_be_restored |= term == BOOTSTRAP_TERM
+        if term == BOOTSTRAP_TERM:
+            self._may_be_restored, self.restored_index = True, index
         if self.term_at(index) not in (None, term):  # the leader's snapshot has replaced a conflicting log
             self._scratch.execute("DELETE FROM log WHERE number > ?", (min(self.commit, index - 1),))
         self.snapshot_index = max(self.snapshot_index, index)

@@ -31,6 +31,7 @@ from etcdpy.commands.utl.salvage.v2 import rebuild_v2
 from etcdpy.operations.backup.applying import offline_state
 from etcdpy.operations.backup.bases import temporary_backend
 from etcdpy.server.backup_settings import SETTINGS_KEY
+from etcdpy.server.origin import ORIGIN_NAME
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
 from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
@@ -61,12 +62,14 @@ class Rebuilt:
 
     Attributes:
         highest_revision: the highest revision that the old member is known to have reached.
+        has_lost_bump: whether a restore may have raised the revision by an amount that is now unknown.
         identity_rows: the backup settings, which a member remembers so that it can warn if a flag is lost.
     """
 
     state: State
     report: Report
     highest_revision: int
+    has_lost_bump: bool
     identity_rows: list[tuple[bytes, bytes]]
 
 
@@ -88,7 +91,10 @@ def rebuilt(
         rebuilder.report_sources(source)
         identity = rebuilder.small[Bucket.IDENTITY]
         settings = [row for row in identity.rows.items() if row[0] == SETTINGS_KEY and identity.is_intact]
-        yield Rebuilt(state, rebuilder.report, rebuilder.highest_revision(state), settings)
+        # The origin outlasts the segment that has the record of the restore.
+        is_restored = bool(log.restored_index) or (source.wal_dir / ORIGIN_NAME).exists()
+        has_lost_bump = is_restored and tables.is_mixed
+        yield Rebuilt(state, rebuilder.report, rebuilder.highest_revision(state), has_lost_bump, settings)
 
 
 def _open_database(source: Layout, log: Log, stack: ExitStack) -> tuple[Pages, Catalog]:
@@ -102,6 +108,8 @@ def _open_database(source: Layout, log: Log, stack: ExitStack) -> tuple[Pages, C
     if (catalog.position or 0) < log.snapshot_index and received.exists():
         pages = Pages(stack.enter_context(received.open("rb")).fileno())
         catalog = choose_catalog(pages, log)
+    if catalog.position is not None and catalog.position < log.restored_index:
+        catalog = Catalog({}, is_outdated=True)  # a start has created it in place of a missing one
     return pages, catalog
 
 
@@ -178,8 +186,9 @@ class _Rebuilder:
     def _replay_whole_log(self, backend: Backend) -> State | None:
         """Return the state at `_needed_index`, or None if it lacks an intact record of the database."""
         state = offline_state(backend, _LEASE_TTL_MIN_S)
-        if any(index <= self._needed_index() for index in self._log.unchecked) or not replay_exactly(
-            state, self._log, self._needed_index()
+        log, last = self._log, self._needed_index()
+        if any(index <= last for index in log.unchecked | log.doubtful) or not replay_exactly(
+            state, log, last
         ):
             return None
         for record, crc in self._keys.verified_records():

@@ -80,19 +80,33 @@ class Replay:
                 continue
             self._skip(position, entry.Index - 1)
             position = entry.Index
+            if position in log.doubtful:
+                self._doubt(position, "" if decoded is None else decoded[0])
             if entry.Index in log.unchecked:
                 self._report.warn(f"log entry {position} follows a hole, so its checksum cannot be checked")
             if decoded is None:
                 self._apply(entry)
             elif decoded[0] != EXTENSION or position > self.v2_position:
-                self._apply_request(entry, *decoded, is_checked=position not in log.unchecked)
+                is_checked = position not in log.unchecked and position not in log.doubtful
+                self._apply_request(entry, *decoded, is_checked=is_checked)
         self._skip(position, max(log.last_index, log.commit, log.snapshot_index))
         self._resolve_placeholders()
         self._replayer.finish()
 
+    def _doubt(self, index: int, kind: str) -> None:
+        """Allow for both: the entry was acknowledged, or a lost one has replaced it."""
+        self._skip(index - 1, index)
+        self._report.warn("entries before a hole were applied, but a new leader may have replaced them")
+        if kind.startswith(("auth_user_", "auth_role_", "auth_enable", "auth_disable")):
+            accounts = self._accounts
+            accounts.has_lost_changes = accounts.is_doubtful = True
+            accounts.has_lost_switch |= kind == "auth_disable" and self._state.auth.is_enabled
+
     def _skip(self, position: int, last: int) -> None:
         if last > position:
-            self._report.missing_entries.append((position + 1, last))
+            missing = self._report.missing_entries
+            first = missing.pop()[0] if missing and missing[-1][1] == position else position + 1
+            missing.append((first, last))
             self._report.warn(
                 "lost log entries may have changed leases, users, permissions or v2 keys, or enabled "
                 "authentication; keys that were written after them have other revisions"
