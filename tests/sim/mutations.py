@@ -444,6 +444,7 @@ FIRST_SEEDS = {
     "read_without_quorum": 56,
     "renew_until_stepping_down": 98,
     "repeat_post_on_closed_connection": 3,
+    "send_without_comparing": 14,
     "skip_unreadable_entries": 2,
     "trust_records": 9,
     "vote_twice": 7,

@@ -7,7 +7,7 @@ member that has started or received a database begins. After that, equal marks p
 still equal.
 
 Marks cover what a member has applied, not what has reached its file. So the same question also compares the
-stored checksums of the new revisions, at a limited rate.
+stored checksums of the new revisions. Under load that waits for a quieter time.
 """
 
 from __future__ import annotations
@@ -40,9 +40,10 @@ INTERVAL_S: Final = 1.0
 RARE_INTERVAL_S: Final = 30.0
 # Repeated whole comparisons read a large database no faster than this, on average.
 WHOLE_BYTES_PER_S: Final = 10 << 20
-# Stored checksums are compared for at most this many revisions per interval, and the rest waits for a quieter
-# time. Keeping up with a full load would cost a follower several percent of its CPU time.
-STORED_REVISIONS_MAX: Final = 500
+# Stored checksums are compared only in intervals with few new entries, and for a limited number of revisions.
+# Keeping up with a full load would cost a follower several percent of its CPU time.
+QUIET_ENTRIES_MAX: Final = 100
+STORED_REVISIONS_MAX: Final = 2000
 
 
 class Comparison:
@@ -69,6 +70,7 @@ class Comparison:
         self._peers: dict[int, Peer] = {}
         self._gatherings: list[Gathering] = []
         self._poll_at = 0.0
+        self._polled_index = 0
         self._is_comparing_whole = False
 
     def begin_epoch(self) -> Trail:
@@ -93,11 +95,13 @@ class Comparison:
         if due and not self._is_comparing_whole:
             self._is_comparing_whole = True
             self.compare_whole(due, partial(self._pause_whole, due), uses_hashes=is_in_doubt)
+        is_quiet = self.trail.applied - self._polled_index <= QUIET_ENTRIES_MAX
+        self._polled_index = self.trail.applied
         for peer in peers:
             if not peer.is_foreign and self._member.state.damage.has_file:
-                self._poll(peer, now, is_in_doubt)
+                self._poll(peer, now, is_in_doubt=is_in_doubt, is_quiet=is_quiet)
 
-    def _poll(self, peer: Peer, now: float, is_in_doubt: bool) -> None:
+    def _poll(self, peer: Peer, now: float, *, is_in_doubt: bool, is_quiet: bool) -> None:
         is_lower = self._member.member_id < peer.id
         is_due = is_lower or peer.answer is None or now >= peer.asked_at + RARE_INTERVAL_S
         has_news = is_in_doubt or (is_due and peer.compared_index < self.trail.applied)
@@ -106,7 +110,7 @@ class Comparison:
             if has_news and not peer.is_asked:
                 self.compare_marks([peer], lambda: None)
 
-        span = self._next_stored_span(peer) if is_lower and not is_in_doubt else None
+        span = self._next_stored_span(peer) if is_lower and is_quiet and not is_in_doubt else None
         if span is None:
             ask_for_mark()
         else:

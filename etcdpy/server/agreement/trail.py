@@ -9,9 +9,9 @@ from etcdpy.server.comparison_messages import Mark
 if TYPE_CHECKING:
     from etcdpy.state.mvcc import Store
 
-# At least this many entries are kept. Members that are further apart are compared once they have caught up,
-# and nothing is missed, because the digest is a running sum.
-ENTRIES_MIN: Final = 8192
+# This many entries are kept. Members that are further apart are compared once they have caught up, and
+# nothing is missed, because the digest is a running sum.
+ENTRIES_MAX: Final = 8192
 
 
 class Trail:
@@ -26,22 +26,21 @@ class Trail:
         self.epoch = epoch
         self.applied = applied
         self._store = store
-        self._revisions = [store.revision]
-        self._digests = [store.digest]
+        self._first = applied
+        # Rings, in which an entry's place is its index modulo their size.
+        self._revisions = [store.revision] * ENTRIES_MAX
+        self._digests = [store.digest] * ENTRIES_MAX
 
     def add(self) -> None:
         """Record that the next entry has been applied."""
         self.applied += 1
-        self._revisions.append(self._store.revision)
-        self._digests.append(self._store.digest)
-        if len(self._digests) > 2 * ENTRIES_MIN:
-            del self._revisions[:ENTRIES_MIN]
-            del self._digests[:ENTRIES_MIN]
+        place = self.applied % ENTRIES_MAX
+        self._revisions[place] = self._store.revision
+        self._digests[place] = self._store.digest
 
     def mark(self, index: int) -> Mark | None:
         """Return the mark of an entry, or None if it is not in the trail."""
-        place = len(self._digests) - 1 - (self.applied - index)
         # Index 0 is the empty store of a new member, but the first store of a restored cluster has keys.
-        if not index or not 0 <= place < len(self._digests):
+        if not max(self._first, self.applied - ENTRIES_MAX + 1, 1) <= index <= self.applied:
             return None
-        return Mark(index, self._revisions[place], self._digests[place])
+        return Mark(index, self._revisions[index % ENTRIES_MAX], self._digests[index % ENTRIES_MAX])

@@ -156,29 +156,38 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
 
 def is_true(backend: Backend, key: bytes, entry: bytes) -> bool:
     """Whether a live key's entry has the numbers of its record. One damaged record excuses the entry."""
-    record = entry[:REVISION_BYTES]
-    data = backend.unchecked_record(record)  # equal numbers make the checksum unnecessary
-    if data is not None and is_entry(entry):
-        create_revision, version, lease, _ = decode_live_entry(entry)
-        try:
-            if has_numbers(data, key, create_revision, version, lease):
-                return True
-        except (IndexError, ValueError):
-            pass
-    try:
-        data = backend.get(_KEY, record)
-    except DamagedRecord:
-        return True
-    return data is not None and record_key(data) == key and describes(entry, record, data)
+    if not is_entry(entry):
+        return False
+    create_revision, version, lease, _ = decode_live_entry(entry)
+    return _has_record(backend, key, entry, create_revision, version, lease)
 
 
 def checked_meta(backend: Backend, key: bytes, entry: bytes | None) -> KeyMeta | None:
     """Decode a key's entry, or return None if it is not live. Raises BackendCorrupt if the entry is wrong."""
     if entry is None or len(entry) == TOMBSTONE_BYTES:
         return None
-    if not is_true(backend, key, entry):
-        raise BackendCorrupt(BAD_ENTRY)
-    return decode_meta(entry)
+    if is_entry(entry):
+        meta = decode_meta(entry)
+        if _has_record(backend, key, entry, meta.create_revision, meta.version, meta.lease):
+            return meta
+    raise BackendCorrupt(BAD_ENTRY)
+
+
+def _has_record(
+    backend: Backend, key: bytes, entry: bytes, create_revision: int, version: int, lease: int
+) -> bool:
+    record = entry[:REVISION_BYTES]
+    data = backend.unchecked_record(record)  # equal numbers make the checksum unnecessary
+    try:
+        if data is not None and has_numbers(data, key, create_revision, version, lease):
+            return True
+    except (IndexError, ValueError):
+        pass
+    try:
+        data = backend.get(_KEY, record)
+    except DamagedRecord:
+        return True
+    return data is not None and record_key(data) == key and describes(entry, record, data)
 
 
 def forget(backend: Backend, key: bytes, revision: bytes) -> None:

@@ -14,6 +14,7 @@ from time import sleep
 from typing import Final
 
 from etcdpy.storage.backend.buckets import BUCKET_COUNT, CONSISTENT_INDEX, TERM, Bucket
+from etcdpy.storage.backend.checksums import AppliedSums
 from etcdpy.storage.backend.shelves import MISSING, SHELF_KEYS_MAX, Changes, Shelves, between
 
 # For up to this many new keys in a block, inserting them one by one is faster than re-sorting the block.
@@ -129,19 +130,15 @@ class Overlay:
 
 
 class Batch:
-    """Changes that one LMDB transaction will write.
+    """Changes that one LMDB transaction will write."""
 
-    Attributes:
-        summed: the checksums of some of its records, by revision (see `Layers.put_record`).
-    """
-
-    __slots__ = ("consistent_index", "consistent_term", "overlays", "shelved", "summed", "values")
+    __slots__ = ("consistent_index", "consistent_term", "overlays", "shelved", "sums", "values")
 
     def __init__(self) -> None:
         self.overlays = [Overlay() for _ in range(BUCKET_COUNT)]
         # The overlays' dicts, cached to save an attribute access per lookup.
         self.values = [overlay.values for overlay in self.overlays]
-        self.summed: dict[bytes, tuple[bytes, int]] = {}
+        self.sums = AppliedSums()
         self.consistent_index = 0
         self.consistent_term = 0
         self.shelved = 0

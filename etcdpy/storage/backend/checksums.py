@@ -22,23 +22,41 @@ DIGEST_MASK: Final = (1 << 48) - 1
 # Compiled code calls a `Final` without looking it up.
 _crc: Final = value
 
-# Records with their checksums, by revision.
-Summed = dict[bytes, tuple[bytes, int]]
+# The flush computes the checksums of further records again. Freeing longer lists would block the event loop.
+APPLIED_SUMS_MAX: Final = 16_384
+
+
+class AppliedSums:
+    """The checksums that were computed when the records of a batch were applied, in the order of revisions.
+
+    The flush stores these, which saves computing them twice, and notices a record that changes in memory.
+    """
+
+    def __init__(self) -> None:
+        self._records: list[bytes] = []
+        self._numbers: list[int] = []
+        self._taken = 0
+
+    def add(self, data: bytes) -> int:
+        """Return the checksum of the next record."""
+        number = record_crc(data)
+        if len(self._records) < APPLIED_SUMS_MAX:
+            self._records.append(data)
+            self._numbers.append(number)
+        return number
+
+    def take(self, data: bytes) -> int:
+        """Return the checksum of a record that is written. It is computed if another one was expected."""
+        place = self._taken
+        if place < len(self._records) and self._records[place] is data:
+            self._taken = place + 1
+            return self._numbers[place]
+        return record_crc(data)
 
 
 def record_crc(data: bytes) -> int:
     number: int = _crc(data)
     return number
-
-
-def sum_rows(rows: list[Row], summed: Summed | None) -> list[Row]:
-    """Return the SUMS rows of records. A checksum in `summed` is used if it is that of the same object."""
-    sums: list[Row] = []
-    for key, data in rows:
-        known = None if summed is None else summed.get(key)
-        number = known[1] if known is not None and known[0] is data else record_crc(data)
-        sums.append((key, number.to_bytes(4, "big")))
-    return sums
 
 
 def record_sum(data: bytes) -> bytes:

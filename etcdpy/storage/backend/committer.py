@@ -47,7 +47,7 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
         # may have been purged.
         raise damaged(database.path, "it was removed while the member was running")
     try:
-        with Transaction(database, batch.summed) as transaction:
+        with Transaction(database, batch.sums) as transaction:
             for bucket in WRITE_ORDER:
                 for values in batch.overlays[bucket].parts():
                     keys = iter(values)

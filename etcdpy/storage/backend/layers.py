@@ -13,15 +13,12 @@ from typing import Any, Final
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
-from etcdpy.storage.backend.checksums import record_crc
 from etcdpy.storage.backend.long_keys import CHUNK, Row
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
 from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
 _KEY: Final = Bucket.KEY.value
-# The flush computes the checksums of further records again. Growing or freeing a larger dict would block.
-SUMMED_MAX: Final = 16_384
 
 
 class Layers:
@@ -65,11 +62,8 @@ class Layers:
 
     def put_record(self, revision: bytes, data: bytes) -> int:
         """Like `put` for the KEY bucket, but return the record's checksum. The flush stores that one."""
-        batch, number = self._open, record_crc(data)
-        batch.values[_KEY][revision] = data
-        if len(batch.summed) < SUMMED_MAX:
-            batch.summed[revision] = (data, number)
-        return number
+        self._open.values[_KEY][revision] = data
+        return self._open.sums.add(data)
 
     def delete(self, bucket: int, key: bytes) -> None:
         self._open.values[bucket][key] = None
@@ -174,7 +168,10 @@ class Layers:
 
     def unchecked_record(self, key: bytes) -> bytes | None:
         """Like `get` for the KEY bucket, but return a damaged record too. It must not be served."""
-        value = self._changed_value(_KEY, key)
+        # As in `get`, the usual case is inlined, because each compare of a Txn runs this.
+        value = self._open.values[_KEY].get(key, MISSING)
+        if value is MISSING and (self._open.shelved or self._frozen.shelved or self._frozen.values[_KEY]):
+            value = self._changed_value(_KEY, key)
         if value is MISSING:
             value = self._read(key, None, self._reader.dbs[_KEY]) if 0 < len(key) <= CHUNK else None
         return value

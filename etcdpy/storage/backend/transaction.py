@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import lmdb
 
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
-from etcdpy.storage.backend.checksums import DIGEST_MASK, Summed, row_sum, sum_rows
+from etcdpy.storage.backend.checksums import DIGEST_MASK, AppliedSums, row_sum
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.long_keys import CHUNK, Row, delete_long, put_long, tail_key
 from etcdpy.storage.backend.seal import COMPLETE
@@ -21,9 +21,9 @@ _SUMS: Final = Bucket.SUMS.value
 class Transaction:
     """A context manager that commits its writes, unless the block raises. Raises lmdb.Error."""
 
-    def __init__(self, database: "Database", summed: Summed | None = None) -> None:
+    def __init__(self, database: "Database", sums: AppliedSums | None = None) -> None:
         self._database = database
-        self._summed = summed
+        self._sums = sums
         self._tally = database.tally.copy()
         self._seal = database.seal.copy()
         self._txn: Any = database.env.begin(write=True)
@@ -98,16 +98,17 @@ class Transaction:
                 removed_bytes += record_bytes(len(key) + len(removed))
         self._tally.remove(removed_bytes)
         if rows:
-            put_records(txn, buckets, rows, self._summed)
+            put_records(txn, buckets, rows, self._sums)
             self._tally.add_rows(rows)
 
 
 def put_records(
-    txn: lmdb.Transaction, buckets: list[Any], rows: list[Row], summed: Summed | None = None
+    txn: lmdb.Transaction, buckets: list[Any], rows: list[Row], sums: AppliedSums | None = None
 ) -> None:
     """Write sorted records and their checksums."""
     put_rows(txn, buckets[_KEY], rows)
-    put_rows(txn, buckets[_SUMS], sum_rows(rows, summed))
+    sums = AppliedSums() if sums is None else sums
+    put_rows(txn, buckets[_SUMS], [(key, sums.take(data).to_bytes(4, "big")) for key, data in rows])
 
 
 def _write_keys(
