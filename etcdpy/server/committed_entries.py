@@ -134,7 +134,8 @@ class CommittedEntries:
         member, waiting = self._member, self.waiting
         if self.awaits_flush or member.state.lessor.is_loading:
             return False
-        if not member.state.damage.applies_entries:
+        damage = member.state.damage
+        if not damage.is_healthy and not damage.applies_entries:
             return False
         started_at, first_index, wait = member.clock(), member.applied_index, DiskWait()
         trail = self._trail

@@ -184,7 +184,7 @@ class Damage:
 
     @property
     def is_halted(self) -> bool:
-        return not self.is_healthy and self.phase in _HALTED
+        return self.phase in _HALTED
 
     @property
     def is_last_copy(self) -> bool:
@@ -200,7 +200,7 @@ class Damage:
 
     @property
     def applies_entries(self) -> bool:
-        return self.is_healthy or not (self.is_halted or self.is_pulling)
+        return not (self.is_halted or self.is_pulling)
 
     @property
     def health(self) -> Health:

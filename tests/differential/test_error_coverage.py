@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import TABLE
-from etcdpy.server.errors import Damaged
+from etcdpy.server.errors import Damaged, FlushStalled
 from tests.conftest import ROOT
 from tests.differential.test_error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
 from tests.differential.test_errors import REFUSED
@@ -229,9 +229,9 @@ def provoked_by_tables() -> dict[str, str]:
 def test_server_errors_are_listed() -> None:
     """All errors of the server's table are in `ERRORS` with the same code.
 
-    `ERRORS` also has errors of libraries. It lacks `Damaged`, because etcd does not notice damage.
+    `ERRORS` also has errors of libraries. It lacks those of a member that steps aside, as etcd never does.
     """
-    shared = [row for kind, row in TABLE.items() if kind is not Damaged]
+    shared = [row for kind, row in TABLE.items() if not issubclass(kind, (Damaged, FlushStalled))]
     rows = {text: code.name.replace("CANCELED", "CANCELLED") for code, text in shared}
     assert {text: code for text, code in rows.items() if ERRORS.get(text) != code} == {}
 

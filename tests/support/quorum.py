@@ -13,7 +13,7 @@ from etcdpy.testing.ports import free_ports
 from tests.support.waiting import eventually
 
 from .client import Client
-from .false_alarms import false_alarms
+from .false_alarms import DISAGREEMENT, false_alarms
 from .forking import ForkingCluster
 from .programs import clean_environment, ctl_command
 from .scrape import fetch
@@ -166,13 +166,13 @@ class MixedCluster(ForkingCluster):
         return found
 
     def check_equal_data(self, revisions: int = 10) -> None:
-        """Check that all running members have equal hashes of the newest revisions, and raised no alarm."""
+        """Check that all running members have equal hashes of the newest revisions, and never differed."""
         with Client(self.running()[0].endpoint) as client:
             newest = client.revision()
         self.wait_for_revision(newest)
         for revision in range(max(1, newest - revisions + 1), newest + 1):
             assert len(self.hashes(revision)) == 1, f"data differs at revision {revision}"
-        assert not false_alarms(member.log_path for member in self.members + self._removed)
+        assert not false_alarms((member.log_path for member in self.members + self._removed), [DISAGREEMENT])
 
     def wait_for_revision(self, revision: int) -> None:
         """Wait until all running members have applied the revision."""

@@ -153,8 +153,8 @@ class BackgroundTasks:
             self.observer.log_compacting()
 
     def _maybe_flush(self, now: float) -> None:
-        backend = self._member.state.backend
-        if self._member.state.damage.is_halted:
+        backend, damage = self._member.state.backend, self._member.state.damage
+        if not damage.is_healthy and damage.is_halted:
             return
         if isinstance(backend.failure, BackendCorrupt) and len(self._member.state.membership) > 1:
             self._member.report_damage(backend.failure)

@@ -175,7 +175,7 @@ class WriteTxn:
                 previous = entry[:REVISION_BYTES]
             link(backend, revision, entry, depth + 1)
         data = encode_key_value(key, create_revision, main, version + 1, value, lease)
-        self._put_record(revision, data)
+        self._digest = (self._digest * _DIGEST_FACTOR + backend.put_record(revision, data)) & _DIGEST_MASK
         backend.put(_INDEX, key, encode_entry(revision, create_revision, version + 1, lease, depth + 1))
         if previous is None:
             self._store.counts.add(key)
@@ -232,7 +232,8 @@ class WriteTxn:
         revision = encode_revision(self._main, self._changes)
         _, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)
-        self._put_record(revision + TOMBSTONE_MARK, encode_deleted(key))
+        checksum = backend.put_record(revision + TOMBSTONE_MARK, encode_deleted(key))
+        self._digest = (self._digest * _DIGEST_FACTOR + checksum) & _DIGEST_MASK
         backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
         self._store.counts.remove(key)
         if lease:
@@ -240,10 +241,6 @@ class WriteTxn:
         data = encode_deleted(key, self._main)
         self._changes += 1
         self._events.append(Event(DELETE, key, data, self._main, False, lease, entry[:REVISION_BYTES]))
-
-    def _put_record(self, revision: bytes, data: bytes) -> None:
-        checksum = self._backend.put_record(revision, data)
-        self._digest = (self._digest * _DIGEST_FACTOR + checksum) & _DIGEST_MASK
 
     def end(self) -> list[Event]:
         """Publish the changes, if any, as the store's next revision, and return their events."""

@@ -39,7 +39,7 @@ class AppliedSums:
 
     def add(self, data: bytes) -> int:
         """Return the checksum of the next record."""
-        number = record_crc(data)
+        number: int = _crc(data)
         if len(self._records) < APPLIED_SUMS_MAX:
             self._records.append(data)
             self._numbers.append(number)

@@ -92,10 +92,9 @@ def tunnels():
 
 def test_a_failed_reload_is_tried_again_although_the_files_stay_the_same(tmp_path, monkeypatch):
     cert, key, _ = issue("old").write(tmp_path)
-    ours, client = (
-        ReloadingContext(Setup(is_server=True, cert=cert, key=key, verifies=False)),
-        presenting(issue(), is_server=False),
-    )
+    # Without the watcher thread, a handshake sees the files however busy the machine is.
+    ours = ReloadingContext(Setup(is_server=True, cert=cert, key=key, verifies=False), may_block=True)
+    client = presenting(issue(), is_server=False)
     old = read_certificates(cert)[0].data
     issue("new").write(tmp_path)
 

@@ -193,7 +193,7 @@ def test_a_walk_in_steps_visits_every_page_while_the_file_changes(reopen):
 def test_a_record_keeps_the_checksum_that_it_had_when_it_was_applied(reopen):
     """Bad memory can change it before the flush. A record that replaces it gets a checksum of its own."""
     backend, changed, replaced = reopen(), encode_revision(RECORDS + 1), encode_revision(RECORDS + 2)
-    with patch("etcdpy.storage.backend.checksums.record_crc", return_value=7):
+    with patch("etcdpy.storage.backend.checksums._crc", return_value=7):
         backend.put_record(changed, b"changed")
         backend.put_record(replaced, b"first")
     backend.put(Bucket.KEY, replaced, b"second")

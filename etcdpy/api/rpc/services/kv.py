@@ -78,10 +78,10 @@ class KV(Service):
         if decoded is not None:
             if not self._member.has_space(decoded):  # `_check_space`, inlined for speed
                 raise NoSpace
-            if self._member.is_damaged:
-                self._propose_reading(call, "put", decoded, data)
-            else:
+            if self._member.state.damage.is_healthy:
                 self.propose_canonical(call, "put", data)
+            else:
+                self._propose_reading(call, "put", decoded, data)
             return
         request = decode_request(PutRequest, data)
         put = convert_put(request)
