@@ -20,6 +20,7 @@ IDLE_LOOKS, LOOK_S = 5, 0.02
 # Runs in place of the `etcdpy` command. Valgrind cannot map a terabyte. And it makes each write of the log so
 # slow that the member would treat the disk as slow, so the clock that measures such durations stands still.
 # The timers of deadlines and leases do not run either, or their share would grow on a busy machine.
+# Nor do members compare their stored checksums, which waits for a quiet second and would fall into any load.
 # Flushes follow the revision. By the member's own rule, chance would decide how many fall into a load, and
 # whether a list finds unflushed changes.
 MEMBER_PROGRAM = f"""
@@ -34,6 +35,8 @@ wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_lat
 listeners.TimerWheel = lambda loop: wheel
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 LeaseExpiry.tick = lambda *_: None
+from etcdpy.server.agreement.comparison import Comparison
+Comparison._next_stored_span = lambda *_: None
 from etcdpy.server.background.tasks import BackgroundTasks
 def maybe_flush(tasks, now, own_rule=BackgroundTasks._maybe_flush):
     own_rule(tasks, now)

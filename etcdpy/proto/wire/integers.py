@@ -14,4 +14,8 @@ def read_u32(data: bytes, at: i64) -> int:
 
 def read_u64(data: bytes, at: i64) -> int:
     """Return the big-endian uint64 at offset `at`. Raises IndexError if the data is too short."""
-    return read_u32(data, at) << 32 | read_u32(data, at + 4)
+    high: i64 = data[at]
+    high = ((high << 8 | data[at + 1]) << 8 | data[at + 2]) << 8 | data[at + 3]
+    if high:
+        return int(high) << 32 | read_u32(data, at + 4)
+    return read_u32(data, at + 4)

@@ -6,6 +6,8 @@ member writes.
 
 from typing import Final
 
+from mypy_extensions import i64
+
 from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, read_field
 
 _KEY_TAG: Final = 0x0A
@@ -66,30 +68,47 @@ def decode_numbers(data: bytes) -> tuple[int, int, int]:
     return create_revision, version, lease
 
 
-def has_numbers(data: bytes, key: bytes, create_revision: int, version: int, lease: int) -> bool:
+def has_numbers(data: bytes, key: bytes, create_revision: i64, version: i64, lease: int) -> bool:
     """A fast path for comparing `key_of` and `decode_numbers`. It is False unless the fields are in order.
 
     Raises:
         ValueError, IndexError: the data is malformed.
+        OverflowError: in compiled code, a number is not an int64.
     """
-    length, start = decode_varint(data, 1)
-    position = start + length
-    if data[0] != _KEY_TAG or data[position] != _CREATE_REVISION_TAG or data[start:position] != key:
+    start = _after_field(data, 0, _KEY_TAG, len(key))
+    position: i64 = start + len(key)
+    if start < 0 or data[start:position] != key:
         return False
-    created, position = decode_varint(data, position + 1)
-    if created != create_revision or data[position] != _MOD_REVISION_TAG:
+    position = _after_field(data, position, _CREATE_REVISION_TAG, create_revision)
+    if position < 0 or data[position] != _MOD_REVISION_TAG:
         return False
-    position = decode_varint(data, position + 1)[1]
-    if data[position] != _VERSION_TAG:
+    position += 1
+    while data[position] > 127:
+        position += 1
+    position = _after_field(data, position + 1, _VERSION_TAG, version)
+    if position < 0:
         return False
-    counted, position = decode_varint(data, position + 1)
-    if position < len(data) and data[position] == _VALUE_TAG:
-        length, position = decode_varint(data, position + 1)
-        position += length
+    end: int = position
+    if end < len(data) and data[end] == _VALUE_TAG:
+        length, end = decode_varint(data, end + 1)
+        end += length
     attached = 0
-    if position < len(data) and data[position] == _LEASE_TAG:
-        attached, position = decode_varint(data, position + 1)
-    return counted == version and attached == lease and position == len(data)
+    if end < len(data) and data[end] == _LEASE_TAG:
+        attached, end = decode_varint(data, end + 1)
+    return attached == lease and end == len(data)
+
+
+def _after_field(data: bytes, position: i64, tag: i64, number: i64) -> i64:
+    """Return the offset after the tag and the varint at `position`, or -1 if they are not the given ones."""
+    if data[position] != tag:
+        return -1
+    position += 1
+    while number > 127:
+        if data[position] != number & 127 | 128:
+            return -1
+        number >>= 7
+        position += 1
+    return position + 1 if data[position] == number else -1
 
 
 def is_first_version(data: bytes) -> bool:

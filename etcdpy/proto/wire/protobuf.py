@@ -55,6 +55,8 @@ def decode_varint(data: bytes, offset: int) -> tuple[int, int]:
         IndexError: the data ends before the varint does.
     """
     byte = data[offset]
+    if byte < 128:
+        return byte, offset + 1
     number = byte & 127
     shift = 7
     while byte > 127:

@@ -9,6 +9,7 @@ A hash reads all stored records. It runs in steps, and the event loop serves req
 """
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
 from google_crc32c import extend
@@ -53,7 +54,7 @@ def hash_bucket_name(bucket: Bucket) -> int:
 
 def joined(rows: list[Row]) -> bytes:
     """Concatenate the keys and values of `rows`, which are the bytes that a hash covers."""
-    return b"".join([part for row in rows for part in row])
+    return b"".join(chain.from_iterable(rows))
 
 
 class KeepSet:

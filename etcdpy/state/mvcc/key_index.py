@@ -181,7 +181,7 @@ def _has_record(
     try:
         if data is not None and has_numbers(data, key, create_revision, version, lease):
             return True
-    except (IndexError, ValueError):
+    except (IndexError, OverflowError, ValueError):
         pass
     try:
         data = backend.get(_KEY, record)
