@@ -25,10 +25,14 @@ def encode_key_value(
     """Encode the KeyValue of a live key, whose revisions and version are never zero."""
     created = encode_varint(create_revision)
     modified = created if mod_revision == create_revision else encode_varint(mod_revision)
-    numbers = b"\x10%b\x18%b\x20%b" % (created, modified, encode_varint(version))
+    key_size, counted = encode_varint(len(key)), encode_varint(version)
+    if value and not lease:  # the usual case, which needs only one copy
+        size = encode_varint(len(value))
+        return b"\n%b%b\x10%b\x18%b\x20%b*%b%b" % (key_size, key, created, modified, counted, size, value)
+    numbers = b"\x10%b\x18%b\x20%b" % (created, modified, counted)
     value_prefix = b"*" + encode_varint(len(value)) if value else b""
     lease_field = b"0" + encode_varint(lease) if lease else b""
-    return b"\n%b%b%b%b%b%b" % (encode_varint(len(key)), key, numbers, value_prefix, value, lease_field)
+    return b"\n%b%b%b%b%b%b" % (key_size, key, numbers, value_prefix, value, lease_field)
 
 
 def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:
