@@ -151,7 +151,9 @@ class DivergenceOperator(Operator):
         if machine.database.is_faulty:
             if draw < 0.3:
                 self._restart(machine)
-        elif self._repairs >= REPAIRS_MAX or is_damaged(machine):
+        elif max(self._repairs, process.runtime.background.repair.repairs) >= REPAIRS_MAX:
+            pass  # the fault itself may have used up one of this member's repairs
+        elif is_damaged(machine):
             pass
         elif self._has_one_down:
             self._damage_record(process)
@@ -234,6 +236,7 @@ def skip_next_change(process: Process) -> None:
         del applier.apply
         if isinstance(request, MessageTxn) and isinstance(request.branch(True).pop(), DecodedPut):
             return apply(name, request, *others)
+        applier.kind_name = name
         return Result(revision=process.member.state.store.revision)
 
     applier.apply = skipping  # type: ignore[method-assign, assignment]
