@@ -15,11 +15,14 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
+from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.proposals import Result
 from etcdpy.server.repair.repair import UNEXPLAINED
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
+from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.key_index import LIVE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone
+from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.damage import ENTRIES_MIN, is_damaged
@@ -205,14 +208,36 @@ class DivergenceOperator(Operator):
             return
         background = machine.process.runtime.background
         if background.repair.obstacle == UNEXPLAINED and machine.process.member.state.damage.is_outvoted:
-            self._world.events["divergence: decided by a person"] += 1
-            machine.crash()
-            machine.database = Database()
-            machine.database.was_damaged = True
-            machine.boot()
+            self._replace_database(machine, [])
+        elif self._lacks_majority(machine.process):
+            running = filter(None, (one.process for one in self._world.machines.values()))
+            differing = [one.machine for one in running if one.member.state.damage.opponents]
+            self._replace_database(machine, differing)
         elif "scrubbed" not in self._seen:  # a fault that has had no effect is found by the next pass
             self._seen.add("scrubbed")
             machine.process.run_pending(background.scrubber.restart)
+
+    def _lacks_majority(self, faulty: Process) -> bool:
+        """Return whether too few voters can contradict the faulty member, and one waits for a decision."""
+        voters = faulty.member.node.conf_state.voters
+        running = filter(None, (one.process for one in self._world.machines.values() if one.id in voters))
+        others = [one for one in running if one is not faulty]
+        is_waiting = any(one.runtime.background.repair.obstacle == UNEXPLAINED for one in others)
+        witnesses = [one for one in others if one.member.state.damage.has_file]
+        return is_waiting and 2 * len(witnesses) <= len(voters)
+
+    def _replace_database(self, faulty: Machine, forgetting: list[Machine]) -> None:
+        """Move the faulty member's database away, and delete the stored disagreement of some members."""
+        self._world.events["divergence: decided by a person"] += 1
+        stopped = forgetting if faulty in forgetting else [faulty, *forgetting]
+        for machine in stopped:
+            machine.crash()
+        for machine in forgetting:
+            wal.remove_file(machine.disk, layout(machine.config).snap_dir / DISAGREEMENT_NAME)
+        faulty.database = Database()
+        faulty.database.was_damaged = True
+        for machine in stopped:
+            machine.boot()
 
     def check_keys(self, machine: Machine) -> None:
         """Check that a member has the latest change of each key."""

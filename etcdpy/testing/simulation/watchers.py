@@ -68,9 +68,7 @@ class WatchClient:
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Check each delivered event, or randomly reject the delivery to simulate backpressure."""
-        if self._is_at_faulty_member:
-            return True
-        if self._rng.random() < self._refusals:
+        if self._is_at_faulty_member or self._rng.random() < self._refusals:
             self._clock.later(0.2 * self._rng.random(), self._resume, self._process)
             return False
         for event in WatchResponse.FromString(events.data).events:
