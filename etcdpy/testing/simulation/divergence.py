@@ -218,13 +218,14 @@ class DivergenceOperator(Operator):
             machine.process.run_pending(background.scrubber.restart)
 
     def _lacks_majority(self, faulty: Process) -> bool:
-        """Return whether too few voters can contradict the faulty member, and one waits for a decision."""
-        voters = faulty.member.node.conf_state.voters
-        running = filter(None, (one.process for one in self._world.machines.values() if one.id in voters))
-        others = [one for one in running if one is not faulty]
-        is_waiting = any(one.runtime.background.repair.obstacle == UNEXPLAINED for one in others)
-        witnesses = [one for one in others if one.member.state.damage.has_file]
-        return is_waiting and 2 * len(witnesses) <= len(voters)
+        """Return whether a difference has no known cause, and too few voters are left to decide it."""
+        standing = faulty.runtime.background.comparison.standing
+        if not faulty.member.state.damage.opponents or not standing.is_scrubbed:
+            return False
+        running = filter(None, (one.process for one in self._world.machines.values()))
+        waiting = {one.machine.id for one in running if one.runtime.background.repair.obstacle == UNEXPLAINED}
+        voters = set(faulty.member.node.conf_state.voters)
+        return 2 * len(voters - waiting - {faulty.machine.id}) <= len(voters)
 
     def _replace_database(self, faulty: Machine, forgetting: list[Machine]) -> None:
         """Move the faulty member's database away, and delete the stored disagreement of some members."""
