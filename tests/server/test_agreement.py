@@ -15,7 +15,7 @@ from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import ENTRIES_MAX, Trail
 from etcdpy.server.comparison_messages import Answer
 from etcdpy.server.errors import Outvoted
-from etcdpy.server.repair.repair import UNEXPLAINED
+from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal
@@ -314,6 +314,17 @@ def test_a_person_can_decide_without_a_majority():
     repaired = scene.move_file_away(wrong)
     scene.await_agreement()
     assert value(repaired, KEY) == b"new"
+
+
+def test_a_member_without_a_database_says_that_its_sources_differ():
+    scene = Scene()
+    scene.stop(scene.right)
+    scene.go_wrong(scene.wrong, "skipped entry", at=scene.first_leader)
+    scene.run_for(4)
+    scene.right.machine.database.is_unreadable = True
+    empty = scene.start(scene.right)
+    scene.run_for(10)
+    assert (obstacle(empty), damage(empty).has_file) == (SOURCES_DIFFER, False)
 
 
 def test_a_database_is_not_installed_if_its_source_has_found_damage_meanwhile():

@@ -45,6 +45,7 @@ UNEXPLAINED = (
     "its data differs from that of other members, and no damage of its own explains that: "
     f"decide which data is right, {MANUAL}"
 )
+SOURCES_DIFFER = f"the data of the other members differs: decide which data is right, {MANUAL}"
 
 
 class Repair:
@@ -163,13 +164,13 @@ class Repair:
             damage.move(Cause.NO_HEALTHY_PEER)
         maybe_hand_over(member, health)
         if damage.is_found:
-            self._repair(healthy, has_old_peers=Health.UNKNOWN in health.values())
+            self._repair(healthy, set(health.values()))
         else:
             self._report(UNEXPLAINED if damage.is_outvoted and self._standing.is_scrubbed else "")
 
-    def _repair(self, healthy: list[int], *, has_old_peers: bool) -> None:
+    def _repair(self, healthy: list[int], reported: set[Health]) -> None:
         sources = list(filter(self._standing.may_be_replaced_by, healthy))
-        obstacle = self._find_obstacle(healthy, sources, has_old_peers=has_old_peers)
+        obstacle = self._find_obstacle(healthy, sources, reported)
         if not obstacle and self._failures.is_full:
             self._maybe_give_up_file(sources)
         self._report(obstacle or self._failures.obstacle)
@@ -184,11 +185,13 @@ class Repair:
             self._member.log.error("the damaged database is not being repaired", reason=obstacle)
         self.obstacle = obstacle
 
-    def _find_obstacle(self, healthy: list[int], sources: list[int], *, has_old_peers: bool) -> str:
+    def _find_obstacle(self, healthy: list[int], sources: list[int], reported: set[Health]) -> str:
         member, damage = self._member, self._member.state.damage
         if damage.opponents and not sources and (healthy or damage.is_disputed):
             return UNEXPLAINED if self._standing.is_scrubbed or damage.is_halted else "it is being checked"
-        if not healthy and not has_old_peers:
+        if not healthy and Health.DISPUTED in reported:
+            return SOURCES_DIFFER
+        if not healthy and Health.UNKNOWN not in reported:
             remove = "" if damage.is_halted else ", or delete or overwrite the damaged keys and compact"
             return f"no healthy member is reachable: start one{remove}. {LAST_RESORT}"
         if not member.config.auto_maintenance:

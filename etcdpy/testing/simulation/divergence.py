@@ -17,7 +17,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.proposals import Result
-from etcdpy.server.repair.repair import UNEXPLAINED
+from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.key_index import LIVE_BYTES
@@ -223,7 +223,8 @@ class DivergenceOperator(Operator):
         if not faulty.member.state.damage.opponents or not standing.is_scrubbed:
             return False
         running = filter(None, (one.process for one in self._world.machines.values()))
-        waiting = {one.machine.id for one in running if one.runtime.background.repair.obstacle == UNEXPLAINED}
+        obstacles = {one.machine.id: one.runtime.background.repair.obstacle for one in running}
+        waiting = {one for one, obstacle in obstacles.items() if obstacle in (UNEXPLAINED, SOURCES_DIFFER)}
         voters = set(faulty.member.node.conf_state.voters)
         return 2 * len(voters - waiting - {faulty.machine.id}) <= len(voters)
 
