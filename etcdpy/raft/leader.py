@@ -225,6 +225,9 @@ def _handle_append_response(core: Core, message: Message) -> None:
         _handle_rejection(core, message, progress)
     elif message.index > core.log.last_index:
         core.trace("impossible_acknowledgement", from_=message.from_, index=message.index)
+    elif message.index == 0 and progress.next > 1:
+        # This answers a message of an earlier term. Going back to the first entry would cost a snapshot.
+        pass
     elif progress.maybe_update(message.index) or (
         progress.match == message.index and progress.state is ProgressState.PROBE
     ):

@@ -582,3 +582,13 @@ def test_a_caught_up_follower_learns_the_commit_index_by_an_empty_append() -> No
     network.deliver()  # 2's acknowledgement commits
     sent = network.turn(1).messages
     assert [(m.to, m.commit, len(m.entries)) for m in sent] == [(2, 2, 0), (3, 2, 0)]
+
+
+def test_the_answer_to_a_message_of_an_earlier_term_does_not_restart_the_probing() -> None:
+    """It has index 0. If the first entry is compacted, going back to it would cost a snapshot."""
+    member = leader_with(1, 1, term=1)
+    member.turn()
+    before = member.node.status().progress_by_id[2]
+    acknowledge(member, 2, 0)
+    after = member.node.status().progress_by_id[2]
+    assert (after.state, after.next) == (before.state, 3)
