@@ -1,4 +1,4 @@
-"""Tells a block that the disk cannot read from other reasons for a failed read."""
+"""Decides whether a read failed because of an unreadable disk block."""
 
 import errno
 from typing import Final

@@ -32,7 +32,7 @@ STUCK_TIMEOUTS: Final = 2
 
 
 class Recipient(NamedTuple):
-    """The member that wants a database, and whether for a repair or because Raft sends it a snapshot."""
+    """The member that needs a database, either for a repair or as a Raft snapshot."""
 
     id: int
     is_repair: bool
@@ -56,7 +56,7 @@ class Copies:
         self._commit = node.commit
 
     def obstacle(self, recipient: Recipient) -> str:
-        """Return why the database must not be sent, according to the comparisons so far."""
+        """Return why the database must not be sent, or "". This starts no new comparison."""
         member = self._member
         if member.state.damage.is_found:
             return "the database is damaged"
