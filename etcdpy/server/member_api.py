@@ -130,11 +130,13 @@ class MemberApi:
         return self._is_capable
 
     def _propose(self, kind: str, data: bytes, done: Done, info: AuthInfo = NO_USER) -> None:
-        """Propose a client's request, unless there is not enough disk space for it."""
+        """Propose a client's request, unless there is not enough space for it."""
         member = self._member
-        if member.is_short_of_disk:
+        if member.is_short_of_disk or self.state.alarms.active:
             try:
-                self._check_volumes(kind, data, info)
+                if member.is_short_of_disk:
+                    self._check_volumes(kind, data, info)
+                done = self._space.allowance.reserve(kind, data, info, done)
             except (AuthError, ServerError) as error:
                 done(Result(error=error))
                 return

@@ -10,6 +10,7 @@ quota_compaction        discards old history before the quota is reached (`--com
 defragmentation         rewrites the database file
 auto_defragmentation    decides when a defragmentation is worthwhile
 own_alarm               raises this member's NOSPACE alarm and records its cause
+allowance               limits the growth of users and roles during the alarm
 alarm_clearing          clears that alarm when there is free space again
 actions                 logs and counts what these tasks do
 """

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.server.space.actions import Actions
 from etcdpy.server.space.alarm_clearing import AlarmClearing
+from etcdpy.server.space.allowance import AccountAllowance
 from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
 from etcdpy.server.space.own_alarm import OwnAlarm
 from etcdpy.server.space.quota_compaction import QuotaCompaction
@@ -41,6 +42,7 @@ class Space:
         self._measure_at, self._measure_at_bytes = 0.0, 0
         self.actions = Actions(member.log)
         self.alarm = OwnAlarm(member)
+        self.allowance = AccountAllowance(member)
         self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
         self._defragmentation = AutoDefragmentation(
             member, peers.calls, self.alarm, self.volumes, transfers, self.actions, scale
@@ -58,6 +60,7 @@ class Space:
         if now >= self._measure_at or written >= self._measure_at_bytes or not self._is_ample():
             self._measure_at, self._measure_at_bytes = now + QUIET_MEASURE_S, written + QUIET_MEASURE_BYTES
             self.volumes.tick(now)
+        self.allowance.tick()
         self._clearing.tick(now)
         if self._compaction is not None:
             self._compaction.tick(now)

@@ -69,6 +69,7 @@ class AuthStore:
     Attributes:
         is_enabled: whether auth is enabled. While it is disabled, requests read no other auth state.
         revision: the auth revision. It starts at 1 and counts changes to users, roles and permissions.
+        size_bytes: the total size of the stored users and roles.
         tokens: the token provider. It is preserved when a snapshot replaces the store.
         visited: the number of users, roles and permissions visited, as a cost measure. The applier resets it.
     """
@@ -88,6 +89,9 @@ class AuthStore:
             raise CorruptAuth(f"a user or a role cannot be decoded: {error}") from error
         self._users = {decode_name(user.name): user for user in users}
         self._roles = {decode_name(role.name): role for role in roles}
+        self._row_bytes = {(Bucket.AUTH_USERS, user.name): user.ByteSize() for user in users}
+        self._row_bytes |= {(Bucket.AUTH_ROLES, role.name): role.ByteSize() for role in roles}
+        self.size_bytes = sum(self._row_bytes.values())
         self._admins = {name for name, user in self._users.items() if _ROOT in user.roles}
         # Caches of (readable, writable) key ranges: per user, and per large role.
         self._permitted: dict[str, tuple[KeyRanges, KeyRanges]] = {}
@@ -134,6 +138,11 @@ class AuthStore:
         if user.options.no_password:
             raise NoPasswordUser
         return user.password
+
+    def password_bytes(self, username: str) -> int:
+        """Return the length of a user's password hash, or 0 if there is none."""
+        user = self._users.get(username)
+        return 0 if user is None else len(user.password)
 
     def authenticate(self, username: str, prefix: str, index: int) -> pb.AuthenticateResponse:
         """Create a token. The member that proposed the login has already verified the password."""
@@ -294,7 +303,7 @@ class AuthStore:
         del self._users[request.name]
         self._admins.discard(request.name)
         self._permitted.pop(request.name, None)
-        self._backend.delete(Bucket.AUTH_USERS, encode_name(request.name))
+        self._delete_row(Bucket.AUTH_USERS, encode_name(request.name))
         self._increment_revision()
         self.tokens.invalidate_user(request.name)
         return pb.AuthUserDeleteResponse()
@@ -370,7 +379,7 @@ class AuthStore:
         self._role(request.role)
         role = encode_name(request.role)
         del self._roles[request.role]
-        self._backend.delete(Bucket.AUTH_ROLES, role)
+        self._delete_row(Bucket.AUTH_ROLES, role)
         self._forget_ranges(role)
         self.visited += len(self._users)
         for user in self._users.values():
@@ -451,12 +460,21 @@ class AuthStore:
             self._admins.add(name)
         else:
             self._admins.discard(name)
-        self._backend.put(Bucket.AUTH_USERS, user.name, user.SerializeToString(deterministic=True))
+        self._put_row(Bucket.AUTH_USERS, user.name, user.SerializeToString(deterministic=True))
 
     def _save_role(self, role: Role) -> None:
         self._roles[decode_name(role.name)] = role
         self._forget_ranges(role.name)
-        self._backend.put(Bucket.AUTH_ROLES, role.name, role.SerializeToString(deterministic=True))
+        self._put_row(Bucket.AUTH_ROLES, role.name, role.SerializeToString(deterministic=True))
+
+    def _put_row(self, bucket: Bucket, name: bytes, row: bytes) -> None:
+        self.size_bytes += len(row) - self._row_bytes.get((bucket, name), 0)
+        self._row_bytes[bucket, name] = len(row)
+        self._backend.put(bucket, name, row)
+
+    def _delete_row(self, bucket: Bucket, name: bytes) -> None:
+        self.size_bytes -= self._row_bytes.pop((bucket, name), 0)
+        self._backend.delete(bucket, name)
 
     def _forget_ranges(self, role: bytes) -> None:
         self._shared.pop(role, None)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
+from etcdpy.api.v2.growth import GrowthCheck
 from etcdpy.api.v2.http import key_requests
 from etcdpy.api.v2.http.members import V2Members
 from etcdpy.api.v2.http.statistics import V2Stats
@@ -54,6 +55,7 @@ class V2Api:
     def __init__(self, member: MemberView, statistics: Statistics) -> None:
         self._member = member
         self._members = V2Members(member)
+        self._growth = GrowthCheck()
         self._stats = V2Stats(member, statistics)
 
     def routes(self) -> dict[str, Handler]:
@@ -99,6 +101,7 @@ class V2Api:
             )
         if request.Method == "GET":
             request.Method = "QGET"
+        self._growth.check(self._member.state, request)
         result = await result_of(partial(self._member.propose_entry, partial(encode_entry, request)))
         if result.error is not None:
             try:

@@ -21,10 +21,15 @@ CAPACITY = 1000
 
 
 class V2History:
-    """A ring buffer of events in the order of their indexes."""
+    """A ring buffer of events in the order of their indexes.
+
+    Attributes:
+        text_length: the total length of the keys and values in the events.
+    """
 
     def __init__(self, events: Iterable[V2Event] = ()) -> None:
         self._events: deque[V2Event] = deque(events, maxlen=CAPACITY)
+        self.text_length = sum(map(_text_length, self._events))
 
     def __iter__(self) -> Iterator[V2Event]:
         return iter(self._events)
@@ -45,6 +50,7 @@ class V2History:
     def add(self, event: V2Event) -> V2Event | None:
         dropped = self._events[0] if len(self._events) == CAPACITY else None
         self._events.append(event)
+        self.text_length += _text_length(event) - (0 if dropped is None else _text_length(dropped))
         return dropped
 
     def scan(self, key: str, recursive: bool, index: int) -> V2Event | None:
@@ -63,6 +69,12 @@ class V2History:
             if not event.is_refresh and _matches(event, key, prefix if recursive else None):
                 return event
         return None
+
+
+def _text_length(event: V2Event) -> int:
+    return sum(
+        len(one.key) + len(one.value or "") for one in (event.node, event.prev_node) if one is not None
+    )
 
 
 def _matches(event: V2Event, key: str, prefix: str | None) -> bool:

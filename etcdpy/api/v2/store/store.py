@@ -84,6 +84,13 @@ class V2Store:
                 raise StoreFault(f"{path} is nested too deeply to be listed") from None
         return V2Event(V2Action.GET, view, etcd_index=self.index)
 
+    def value_of(self, path: str) -> str | None:
+        """Return a key's value, "" for a directory, or None if there is neither. It counts as no read."""
+        try:
+            return self._find(normalize_path(path)).value
+        except V2Error:
+            return None
+
     def watch(self, path: str, *, recursive: bool, stream: bool, since_index: int = 0) -> V2Watcher:
         """Watch a path for one event, or for all events if `stream` is set.
 
