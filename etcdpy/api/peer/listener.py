@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
@@ -358,5 +359,9 @@ class _SnapshotUpload:
             piece = b""
 
     async def _read_some(self) -> bytes:
-        async with asyncio.timeout(SNAPSHOT_READ_TIMEOUT_S):
+        # In two halves, so that a pause of this process uses up only one of them.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SNAPSHOT_READ_TIMEOUT_S / 2):
+                return await self._body.read_some()
+        async with asyncio.timeout(SNAPSHOT_READ_TIMEOUT_S / 2):
             return await self._body.read_some()

@@ -57,6 +57,9 @@ class ServerConnection(FlowControl):
         self._head_since: float | None = None
         self._closed_at: float | None = None
         self._progress = WriteProgress(self._idle_since)
+        # Timeouts are judged at the time of the tick before the latest. If this process has paused, the event
+        # loop thus first reads and writes what has become possible meanwhile.
+        self._judged_at = self._ticked_at = self._idle_since
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the event loop for a new connection."""
@@ -401,28 +404,25 @@ class ServerConnection(FlowControl):
 
     def is_stuck(self, now: float, seconds: float) -> bool:
         """Return whether there is buffered output and none of it has been sent for `seconds`."""
-        return now >= self._progress.stalled_since(self.unsent_bytes, now) + seconds
+        return self._judged_at >= self._progress.stalled_since(self.unsent_bytes, now) + seconds
 
     def tick(self, now: float) -> None:
         """Enforce the timeouts. Called about once a second.
 
-        This compares `now` with `since + limit`, because `now - since` can round to just below the limit.
+        This compares a time with `since + limit`, because `time - since` can round to just below the limit.
         """
         limits = self.limits
-        if self.checks_stalls and self.is_stuck(now, limits.stall_seconds):
-            self.transport.abort()
-        elif self._closed_at is not None:
+        self._judged_at = judged_at = self._ticked_at
+        self._ticked_at = now
+        self._progress.stalled_since(self.unsent_bytes, now)  # records when the last progress was made
+        if self._closed_at is not None:
             if self.unsent_bytes:
                 self._closed_at = now
-            elif now >= self._closed_at + limits.closing_seconds:
+            elif judged_at >= self._closed_at + limits.closing_seconds:
                 self.transport.abort()
         elif self.current is not None:
             read_since = self.current.body.read_since
-            if read_since is not None and now >= read_since + limits.body_seconds:
+            if read_since is not None and judged_at >= read_since + limits.body_seconds:
                 self.current.body.fail(BodyTooSlow("the request body did not arrive in time"))
-        elif (
-            now >= self._head_since + limits.head_seconds
-            if self._head_since is not None
-            else now >= self._idle_since + limits.idle_seconds
-        ):
+        elif self._head_since is not None and judged_at >= self._head_since + limits.head_seconds:
             self.transport.abort()

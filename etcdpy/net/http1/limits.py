@@ -1,6 +1,13 @@
-"""Size limits and timeouts of the HTTP/1.1 server."""
+"""Size limits and timeouts of the HTTP/1.1 server.
+
+An idle connection has no timeout, because closing it races with the next request of a connection pool. Nor
+has an unread response. Such connections are closed only when connections or memory run short.
+"""
 
 from dataclasses import dataclass
+from typing import Final
+
+BODY_STEP_BYTES: Final = 16 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,9 +22,7 @@ class HttpLimits:
     head_seconds: float = 60.0
     """Timeout from a request's first byte to the end of its headers. Prevents slowloris attacks."""
     body_seconds: float = 60.0
-    """Timeout for receiving a complete request body. Does not apply to streamed bodies."""
-    idle_seconds: float = 300.0
-    """Idle timeout between requests. Metrics scrapers reuse their connection once a minute."""
+    """Timeout for receiving the next `BODY_STEP_BYTES` of a body. Does not apply to streamed bodies."""
     parsed_bytes: int = 16 * 1024
     """Maximum number of bytes parsed in one step.
 
@@ -28,8 +33,6 @@ class HttpLimits:
     """Reading from the socket pauses when this many bytes are waiting for the parser or the handler."""
     discarded_bytes_max: int = 256 * 1024
     """Maximum unread request bytes to discard after responding. Beyond this, the connection is closed."""
-    stall_seconds: float = 60.0
-    """A connection is closed if its client reads none of the pending response for this long."""
     unsent_bytes_max: int = 256 * 1024 * 1024
     """Limit on total unsent bytes. Above it, stalled connections are closed, largest buffer first."""
     closing_seconds: float = 2.0

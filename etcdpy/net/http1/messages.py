@@ -8,6 +8,8 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, NoReturn
 from urllib.parse import parse_qs, unquote
 
+from etcdpy.net.http1.limits import BODY_STEP_BYTES
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
@@ -81,7 +83,7 @@ class Body:
         self.is_complete = False
         self.buffered_bytes = 0
         self.read_since: float | None = None
-        """Event loop time at which the handler began to wait for the whole body."""
+        """Event loop time at which the handler began to wait for the next `BODY_STEP_BYTES`."""
         self._on_wait = on_wait
         self._pieces: list[bytes] = []
         self._error: Exception | None = None
@@ -136,7 +138,7 @@ class Body:
 
         Raises:
             BodyTooLarge: the body has more than `size_max` bytes.
-            BodyTooSlow: the body was not received within `HttpLimits.body_seconds`.
+            BodyTooSlow: the body arrives more slowly than `HttpLimits.body_seconds` allows.
             BodyError, ConnectionError: see `read_some`.
         """
         if self.length is not None and self.length > size_max:
@@ -147,6 +149,8 @@ class Body:
         pieces, size = [], 0
         while data := await self.read_some():
             pieces.append(data)
+            if size % BODY_STEP_BYTES + len(data) >= BODY_STEP_BYTES:
+                self.read_since = asyncio.get_running_loop().time()
             size += len(data)
             if size > size_max:
                 self._fail_too_large(size)

@@ -25,8 +25,7 @@ class WebSocket:
 
     Args:
         message_bytes_max: a client that sends a larger message is disconnected.
-        ping_seconds: a client that is silent for this time gets a ping, and is disconnected if it stays
-            silent for the same time again.
+        ping_seconds: a client that is silent for this time gets a ping.
         close_seconds: how long to wait for the client's close frame.
     """
 
@@ -90,14 +89,19 @@ class WebSocket:
                 return
 
     async def _receive(self) -> bytes | None:
-        """Return the next bytes, or None if the client has disconnected or does not answer a ping."""
-        for _ in range(2):
+        """Return the next bytes, or None if the client has disconnected.
+
+        Pings keep a reverse proxy from closing a quiet connection. They need no answer, because some
+        libraries answer only while their caller reads, and TCP notices a client that is gone.
+        """
+        while True:
             try:
                 async with asyncio.timeout(self._ping_seconds):
                     return await self._request.body.read_some() or None
             except TimeoutError:
+                if self._protocol.state is not ConnectionState.OPEN:
+                    return None
                 self._request.write_raw(self._protocol.send(Ping()))
-        return None
 
     async def send(self, *parts: str) -> None:
         """Send a text message as one frame per part, then wait until the write buffer has drained.

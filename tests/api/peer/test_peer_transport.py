@@ -27,6 +27,7 @@ from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.config.logs.logger import Logger
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import close_listeners
+from etcdpy.net.http1.messages import Body
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
 from etcdpy.server.history import History
@@ -398,6 +399,21 @@ def test_stalled_snapshot_upload_is_aborted(monkeypatch: pytest.MonkeyPatch) -> 
             assert one.member.databases == []
 
     run(scenario)
+
+
+def test_snapshot_upload_survives_a_pause_of_the_receiver(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        loop, body = asyncio.get_running_loop(), Body(None, lambda: None)
+        reading = asyncio.create_task(listener._SnapshotUpload(body).read(4))
+        await asyncio.sleep(0)
+        later = loop.time() + 10 * listener.SNAPSHOT_READ_TIMEOUT_S
+        monkeypatch.setattr(loop, "time", lambda: later)
+        for _ in range(5):  # the timers run before the socket is read
+            await asyncio.sleep(0)
+        body.feed(b"data")
+        assert await reading == b"data"
+
+    asyncio.run(scenario())
 
 
 def test_removed_member_is_notified() -> None:

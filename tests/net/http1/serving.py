@@ -38,22 +38,27 @@ class RunningServer:
 
     async def pass_time(self, seconds: float) -> None:
         """Run the server's timeouts as if time had passed."""
-        self.http.tick(asyncio.get_running_loop().time() + seconds)
+        self._tick_twice(self.http.loop.time() + seconds)
         await asyncio.sleep(0)
 
     async def tick_after_start(self, seconds: float) -> None:
         """Run the timeouts at a fixed time. Longer ones cannot have expired, however slowly the test runs."""
-        self.http.tick(self._started_at + seconds)
+        self._tick_twice(self._started_at + seconds)
         await asyncio.sleep(0)
 
     async def pass_time_until(self, condition: Callable[[], object], seconds: float) -> None:
         """Pass time until the condition holds. The server may not have received the client's data yet."""
 
         def holds_after_a_tick() -> object:
-            self.http.tick(self.http.loop.time() + seconds)
+            self._tick_twice(self.http.loop.time() + seconds)
             return condition()
 
         await wait_until(holds_after_a_tick)
+
+    def _tick_twice(self, now: float) -> None:
+        """A single late tick looks like a pause of the server."""
+        self.http.tick(now)
+        self.http.tick(now)
 
 
 @asynccontextmanager

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.net.http1.limits import BODY_STEP_BYTES
 from etcdpy.net.http1.messages import Body, BodyError, BodyTooLarge, Response
 from tests.api.rpc.listening import on_both_loops, run_with_timeout
 from tests.net.http1.serving import body_of, get, post, serving
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Request
 
 CLOSE = "Connection: close"
+DAY_S = 86_400
 MIB = 1024 * 1024
 
 
@@ -225,7 +227,7 @@ async def test_close_waits_for_current_requests() -> None:
 
 
 @on_both_loops
-async def test_slow_heads_and_idle_connections_time_out() -> None:
+async def test_slow_heads_time_out_and_idle_connections_stay() -> None:
     async with serving(echo) as server:
         slow, kept = await server.connect(), await server.connect()
         slow.write(get()[:-2])
@@ -237,8 +239,20 @@ async def test_slow_heads_and_idle_connections_time_out() -> None:
         await server.pass_time_until(lambda: len(server.http.connections) == 1, limits.head_seconds)
         assert await slow.read_to_end() == b""
         assert (await kept.http_request(get()))[0] == 200
-        await server.pass_time(limits.idle_seconds)
-        assert await kept.read_to_end() == b""
+        await server.pass_time(DAY_S)
+        assert (await kept.http_request(get()))[0] == 200
+
+
+@on_both_loops
+@pytest.mark.parametrize("missing", [2, 12], ids=["body", "head"])
+async def test_pause_of_the_server_counts_towards_no_timeout(missing: int) -> None:
+    async with serving(echo) as server:
+        peer, request = await server.connect(), post(b"whole")
+        await peer.http_request(get() + request[:-missing])
+        (connection,) = server.http.connections
+        await wait_until(lambda: missing > 2 or (connection.current and connection.current.body.read_since))
+        server.http.tick(server.http.loop.time() + DAY_S)
+        assert (await peer.http_request(request[-missing:]))[0] == 200
 
 
 class StoppedClockLoop(asyncio.SelectorEventLoop):
@@ -248,18 +262,15 @@ class StoppedClockLoop(asyncio.SelectorEventLoop):
         return 1000.004
 
 
-@pytest.mark.parametrize(
-    ("sent", "limit"), [(get(), "idle_seconds"), (get() + get()[:-2], "head_seconds")], ids=["idle", "head"]
-)
-def test_timeout_expires_exactly_at_its_deadline(sent: bytes, limit: str) -> None:
+def test_timeout_expires_exactly_at_its_deadline() -> None:
     """The clock of uvloop counts milliseconds, so it often stands still between an event and a tick."""
 
     async def scenario() -> None:
         async with serving(echo) as server:
-            now, seconds = server.http.loop.time(), getattr(server.http.limits, limit)
+            now, seconds = server.http.loop.time(), server.http.limits.head_seconds
             assert (now + seconds) - now < seconds
             peer = await server.connect()
-            await peer.http_request(sent)
+            await peer.http_request(get() + get()[:-2])
             await server.pass_time(seconds)
             assert all(one.transport.is_closing() for one in server.http.connections)
             assert await peer.read_to_end() == b""
@@ -278,6 +289,26 @@ async def test_slow_body_gets_408() -> None:
         assert server.http.tasks
         await server.pass_time_until(lambda: not server.http.tasks, server.http.limits.body_seconds + 1)
         assert (await peer.read_to_end()).startswith(b"HTTP/1.1 408 Request Timeout\r\n")
+
+
+@on_both_loops
+async def test_body_timeout_begins_again_after_each_step_but_not_for_a_trickle() -> None:
+    body = Body(None, lambda: None)
+    reading = asyncio.create_task(body.read(MIB))
+    await asyncio.sleep(0)
+    for size, is_progress in [
+        (1, False),
+        (BODY_STEP_BYTES - 2, False),
+        (1, True),
+        (1, False),
+        (99_999, True),
+    ]:
+        body.read_since = -1.0
+        body.feed(bytes(size))
+        await wait_until(lambda: not body.buffered_bytes)
+        assert (body.read_since > -1.0) == is_progress
+    body.end()
+    assert len(await reading) == BODY_STEP_BYTES + 100_000
 
 
 @on_both_loops
@@ -361,7 +392,7 @@ async def large(request: Request) -> Response:
 
 
 @on_both_loops
-async def test_client_that_does_not_read_is_disconnected() -> None:
+async def test_client_that_does_not_read_holds_one_response_and_stays_connected() -> None:
     async with serving(large) as server:
         raw = await connect_with_small_buffer(int(server.url.rpartition(":")[2]))
         with raw:
@@ -371,11 +402,9 @@ async def test_client_that_does_not_read_is_disconnected() -> None:
             await wait_until(lambda: connection.unsent_bytes > MIB)
             await asyncio.sleep(0.05)
             assert connection.unsent_bytes < 9 * MIB, "more than one response is buffered"
-            stall_seconds = server.http.limits.stall_seconds
             await server.tick_after_start(1.0)
-            await server.tick_after_start(stall_seconds - 1)
-            assert server.http.connections
-            await server.pass_time_until(lambda: not server.http.connections, stall_seconds + 1)
+            await server.pass_time(DAY_S)
+            assert not connection.transport.is_closing()
 
 
 @on_both_loops
