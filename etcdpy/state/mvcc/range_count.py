@@ -48,7 +48,8 @@ class RangeCount:
         self._records_left = self._inside // CHANGE_COST
         self._record_position: bytes | None = None
         self.total = 0
-        if self._low == self._high or main_of(now) - main_of(before) > self._records_left:
+        self._changes = main_of(now) - main_of(before)
+        if self._low == self._high or self._changes > self._records_left:
             self._scans = [IndexScan(backend, before, start, end)]
             return
         self._scans = [IndexScan(backend, before, start, self._low)]
@@ -62,6 +63,11 @@ class RangeCount:
     @property
     def is_done(self) -> bool:
         return self._record_position is None and not self._scans
+
+    @property
+    def extra_rows(self) -> int:
+        """About how many rows are visited besides the two ends of the range."""
+        return 0 if self._before == self._now else min(self._inside, CHANGE_COST * self._changes)
 
     def step(self, rows_max: int, now: bytes) -> int:
         """Visit up to about `rows_max` rows and return the count. `now` is as in `IndexScan.read`."""

@@ -29,6 +29,7 @@ from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
 from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
+from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,6 +46,10 @@ _VALUE: Final[int] = RangeRequest.VALUE
 # Numbers that come from the index alone are checked for this many keys. Reading the records of more would
 # make a list of keys as slow as one with values.
 _CHECKED_KEYS_MAX: Final = 16
+# For `estimate_size`: the response bytes that take as long as counting, sorting or returning one row.
+_COUNTED_ROW_BYTES: Final = 16
+_SORTED_ROW_BYTES: Final = 200
+_RETURNED_ROW_BYTES: Final = 32
 
 
 class RangeResult:
@@ -95,6 +100,7 @@ class RangeReader:
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
         self._scanned = 0
+        self._last_ranked: list[bytes] = []  # the entries that `_ranking` has received last
         self._selected = 0
         self._is_selected = False
         self._is_counted = False
@@ -193,6 +199,47 @@ class RangeReader:
             self.close()
         return kvs
 
+    def estimate_size(self, kvs: list[bytes]) -> int:
+        """Estimate the bytes of the result from a few values. Rows to count or sort add their equivalent.
+
+        Args:
+            kvs: the key-values that `read` has returned so far.
+        """
+        size = sum(map(len, kvs))
+        try:
+            if not self._scanned and self._scan is not None:
+                self._advance(self.rows_max)
+            return size if self.at_end else size + self._estimate_rest(len(kvs))
+        except READ_ERRORS:
+            return size  # the read itself reports the damage, if it needs that record
+
+    def _estimate_rest(self, returned: int) -> int:
+        keys, scan, counter = self._scanned or len(self._entries), self._scan, self._counter
+        entries = self._entries or self._last_ranked
+        position = None if scan is None else scan.position
+        if position is not None and keys < STEP_ROWS_MAX // 2:
+            ahead = IndexScan(self._store.backend, self._before, position, self._end, False, STEP_ROWS_MAX)
+            later = ahead.read(STEP_ROWS_MAX, self._store.next_revision)[1]
+            keys, position = keys + len(later), ahead.position
+            if not 0 < self._scan_limit <= len(entries):
+                entries = entries + later
+        if position is not None:
+            # The keys in the two segments at the ends are unknown. Assume as many again as were scanned.
+            keys += keys + self._store.counts.whole_segments(position, self._end)[0]
+        if self._scan_limit:
+            keys = min(keys, self._scan_limit)
+        size = 0 if counter is None else counter.extra_rows * _COUNTED_ROW_BYTES
+        if self._ranking is not None:
+            size += keys * _SORTED_ROW_BYTES
+        if self._limit:
+            keys = min(keys, self._limit)
+        key_bytes = _RETURNED_ROW_BYTES + len(self._start)
+        sample = [] if self._keys_only else _sample(entries)
+        if sample:
+            values = self._values.read_many(sample)
+            key_bytes = _RETURNED_ROW_BYTES + sum(map(len, values)) // len(values)
+        return size + max(keys - returned, 0) * key_bytes
+
     def rewind(self, keeps_order: bool = True) -> None:
         """Restart a finished read from the first key. `count` and `has_more` stay valid.
 
@@ -281,6 +328,7 @@ class RangeReader:
             del keys[max(limit - scanned, 0) :]
             del entries[max(limit - scanned, 0) :]
         if self._ranking is not None:
+            self._last_ranked = _sample(entries) or self._last_ranked
             self._ranking.add(keys, entries)
         else:
             self._keys += keys
@@ -338,3 +386,8 @@ class RangeReader:
     def _drop(self, number: int) -> None:
         del self._keys[:number]
         del self._entries[:number]
+
+
+def _sample(entries: list[bytes]) -> list[bytes]:
+    """Return a few entries, evenly spaced from the last one to the first."""
+    return entries[:: -(len(entries) // _DIRECT_RECORDS_MAX + 1)]

@@ -14,24 +14,28 @@ The thresholds, as fractions of the response memory budget, are:
     below 3/4   small responses, writes and further chunks of responses in progress are admitted
     above 1     reached only by responses that cannot be delayed; see `Port.enforce_response_limit`
 
+Reads and messages wait in one queue for each size class (`rpc.grpc.size_classes`). A class's spare slots
+admit a few reads beyond the limits of a connection, and beyond these thresholds.
+
 A client may read its responses in any order without causing a deadlock. If a connection could send data but
 all of its queued streams are blocked, one more read is admitted and fetched from the store in small chunks.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
+from etcdpy.api.rpc.grpc.size_classes import ReadSteps, SpareSlots, class_of
 from etcdpy.net.http2 import QueueMemory
 from etcdpy.server.damage_guard import Guard
-from etcdpy.server.scheduler import Lane, Scheduler, Work
+from etcdpy.server.scheduler import CALLS, Lane, Scheduler, Work
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.net.http2 import Engine
@@ -46,6 +50,12 @@ READ_BYTES: Final = 1 << 20
 BACKLOG_BYTES_MAX: Final = 16 << 20
 # Maximum number of large reads that run concurrently on one connection.
 RUNNING_READS_MAX: Final = 16
+# With this many RPCs waiting for their first step, reads queue by size, even if there is memory for all. The
+# first step of a large read takes milliseconds, and the size of a read is unknown until it has begun.
+CROWDED_CALLS: Final = 64
+# The spare slots of one size class are sized for this fraction of a connection's backlog, and of the budget.
+SPARE_BACKLOG_DIVISOR: Final = 16
+SPARE_BUDGET_DIVISOR: Final = 128
 # Budget for in-flight proposals (about 512 small writes), shared equally by all clients. It limits how long
 # one client's writes can delay other clients.
 WRITE_BYTES_MAX: Final = 2 << 20
@@ -80,11 +90,12 @@ class Need(Enum):
 class Waiter:
     """A waiting RPC and the callback that resumes it."""
 
-    def __init__(self, call: Call, size: int, resume: Callable[[], None]) -> None:
+    def __init__(self, call: Call, size: int, size_class: int, resume: Callable[[], None]) -> None:
         self.call = call
         self.size = size
+        self.size_class = size_class
         self.resume = resume
-        self.is_overdue = False  # set if it is first in its client's queue when `tick` runs
+        self.is_overdue = False  # set if it is first in its queue when `tick` runs
 
 
 class Client(Lane):
@@ -97,7 +108,7 @@ class Client(Lane):
         write_bytes: the total cost of proposals that have not been applied yet.
         reply_bytes: the expected size of the next write's response.
         receiving_bytes: the size of large requests that are being received or waiting to be proposed.
-        waiting: the waiting RPCs for each resource, in arrival order.
+        waiting: the waiting RPCs for each resource.
     """
 
     def __init__(self, shared: Backpressure, address: str) -> None:
@@ -111,7 +122,8 @@ class Client(Lane):
         self.write_bytes = 0
         self.reply_bytes = FIRST_REPLY_BYTES
         self.receiving_bytes = 0
-        self.waiting: dict[Need, deque[Waiter]] = {}
+        self.waiting: dict[Need, dict[Waiter, None]] = {}
+        self._spare_slots: SpareSlots | None = None  # created on first use; most connections never need them
 
     @property
     def held_bytes(self) -> int:
@@ -143,6 +155,8 @@ class Client(Lane):
     def admits(self, need: Need, size: int = 0) -> bool:
         """Return whether an RPC may proceed now. Reads, writes and requests may not jump their queues."""
         if need in self.waiting and need is not Need.MESSAGE and need is not Need.CHUNK:
+            return False
+        if need is Need.READ and self.shared.first_steps.size >= CROWDED_CALLS:
             return False
         return self.has_room(need, size)
 
@@ -182,16 +196,64 @@ class Client(Lane):
         # Count large responses twice, to leave memory for smaller ones.
         return used + held + 2 * size <= limit // 2
 
+    def can_resume(self, need: Need, waiter: Waiter) -> bool:
+        """Return whether there is capacity for the first waiter of a queue. A read may use spare slots."""
+        if self.has_room(need, waiter.size, waiter.is_overdue):
+            return True
+        if need is not Need.READ:
+            return False
+        shared, slots = self.shared, self._spare_slots
+        class_bytes = shared.backlog_bytes_max // SPARE_BACKLOG_DIVISOR
+        if slots is not None and not slots.has_free(waiter.size_class, class_bytes):
+            return False
+        return self._has_memory(waiter.size, waiter.is_overdue) or shared.has_spare_memory(waiter)
+
+    def take_spare_slots(self, waiter: Waiter) -> None:
+        """Take the spare slots, if any, on which `can_resume` has relied for a read."""
+        if self.has_room(Need.READ, waiter.size, waiter.is_overdue):
+            return
+        if self._spare_slots is None:
+            self._spare_slots = SpareSlots()
+        self._spare_slots.take(waiter.size_class, waiter.call)
+        if not self._has_memory(waiter.size, waiter.is_overdue):
+            self.shared.spare_slots.take(waiter.size_class, waiter.call)
+
+    def free_spare_slots(self) -> None:
+        """Free the spare slots of finished reads. Until then, the client and its calls form a cycle."""
+        if self._spare_slots is not None:
+            self._spare_slots.drop_finished()
+            self.shared.spare_slots.drop_finished()
+
     def wait(self, call: Call, need: Need, size: int, resume: Callable[[], None]) -> None:
         """Call `resume` once there is capacity, unless the RPC has ended. An exception fails the RPC."""
+        if need is Need.READ:
+            self.wait_to_read(call, size, size, resume)
+        else:
+            self._add_waiter(need, Waiter(call, size, class_of(size) if need is Need.MESSAGE else 0, resume))
+
+    def wait_to_read(self, call: Call, size: int, memory: int, resume: Callable[[], None]) -> None:
+        """Like `wait`, for a read of about `size` bytes that needs `memory` bytes to begin."""
+        if self._spare_slots is not None:  # a read waits again if it was larger than expected
+            self._spare_slots.release(call)
+            self.shared.spare_slots.release(call)
+        # A smaller amount would be admitted like a small response, but a running read also holds its rows.
+        self._add_waiter(Need.READ, Waiter(call, max(memory, SMALL_BYTES + 1), class_of(size), resume))
+        self.shared.wake()  # its class may have capacity
+
+    def _add_waiter(self, need: Need, waiter: Waiter) -> None:
+        shared = self.shared
         if need not in self.waiting:
-            self.waiting[need] = deque()
-            self.shared.waiting[need][self] = None
-            self.shared.waiting_clients += 1
-        self.waiting[need].append(Waiter(call, size, resume))
-        self.shared.waits[need] += 1
-        if need is Need.WRITE and size > NARROW_WINDOW_BYTES:
-            self.add_receiving(size)
+            self.waiting[need] = {}
+            shared.waiting[need][self] = None
+            shared.waiting_clients += 1
+        self.waiting[need][waiter] = None
+        queues = shared.queues[need].setdefault(waiter.size_class, {})
+        if self not in queues:
+            queues[self] = OrderedDict()
+        queues[self][waiter] = None
+        shared.waits[need] += 1
+        if need is Need.WRITE and waiter.size > NARROW_WINDOW_BYTES:
+            self.add_receiving(waiter.size)
 
     def read_in_turn(
         self,
@@ -210,6 +272,13 @@ class Client(Lane):
             turn.run(read)
         else:
             self.wait(call, need, size, partial(turn.run, read))
+
+    def add_step(self, work: Scheduler, step: Callable[[], None], size: int) -> None:
+        """Run a step of a read of `size` bytes later, when its size class has its turn."""
+        if self.shared is UNLIMITED:  # which belongs to no member, and so has no scheduler
+            work.add(step, self)
+        else:
+            self.shared.read_steps.add(step, self, size)
 
     def start_write(self, size: int) -> int:
         """Account for a new proposal of `size` bytes. Return its cost, to be passed to `end_write`."""
@@ -240,29 +309,31 @@ class Client(Lane):
         self.reply_bytes = max(self.reply_bytes, size)
         self.shared.reply_bytes = max(self.shared.reply_bytes, size)
 
-    def take_waiter(self, need: Need) -> Waiter:
-        """Remove and return the first waiter, and move this client to the back of the round-robin queue."""
-        waiters, clients = self.waiting[need], self.shared.waiting[need]
-        waiter = waiters.popleft()
-        del clients[self]
-        if waiters:
-            clients[self] = None
-        else:
-            del self.waiting[need]
-            self.shared.waiting_clients -= 1
+    def remove_waiter(self, need: Need, waiter: Waiter) -> None:
+        """Remove a waiter, and move its client and its size class to the end of their round-robin orders."""
+        shared = self.shared
+        classes = shared.queues[need]
+        queues = classes.pop(waiter.size_class)
+        queue = queues.pop(self)
+        del queue[waiter]
+        if queue:
+            queues[self] = queue
+        if queues:
+            classes[waiter.size_class] = queues
+        waiters = self.waiting[need]
+        del waiters[waiter]
+        if not waiters:
+            del self.waiting[need], shared.waiting[need][self]
+            shared.waiting_clients -= 1
         if need is Need.WRITE and waiter.size > NARROW_WINDOW_BYTES:
             self.add_receiving(-waiter.size)
-        return waiter
 
     def drop_ended_calls(self) -> None:
-        """Remove the waiters whose calls have ended."""
+        """Remove the waiters whose calls have ended, and free their spare slots."""
         for need, waiters in list(self.waiting.items()):
-            if any(waiter.call.closed for waiter in waiters):
-                for _ in range(len(waiters)):
-                    if waiters[0].call.closed:
-                        self.take_waiter(need)
-                    else:
-                        waiters.rotate(-1)
+            for waiter in [waiter for waiter in waiters if waiter.call.closed]:
+                self.remove_waiter(need, waiter)
+        self.free_spare_slots()
 
     def add_receiving(self, size: int) -> None:
         """Add `size`, which may be negative, to this client's and the server's `receiving_bytes`."""
@@ -315,7 +386,13 @@ class Backpressure:
         writers: the number of clients with proposals that have not been applied yet.
         reply_bytes: the expected response size for a client's first in-flight write.
         sorter: the only read that may sort many keys under memory pressure.
-        waiting: for each resource, the clients with waiting RPCs, in round-robin order.
+        first_steps: the scheduler's queue of RPCs that have not begun.
+        read_steps: schedules the later steps of reads.
+        spare_slots: the reads that were admitted although memory is low.
+        busiest_user: returns the user who has made most of the given calls, or "" if that is unknown.
+        queues: the waiting RPCs by resource, size class and client. Classes and clients are in round-robin
+            order, and RPCs in arrival order.
+        waiting: for each resource, the clients with waiting RPCs.
         waiting_clients: the number of entries in `waiting`, summed over all resources.
         waits: for each resource, how many times an RPC had to wait.
         slowed: the throttled clients that are reported to the operator; set by `rpc.port.overload_report`.
@@ -335,11 +412,18 @@ class Backpressure:
         self.reply_bytes = 0
         self.sorter: object = None
         self.receiving_bytes = 0
+        self.first_steps = next(work for work in scheduler.kinds if work.name == CALLS)
+        self.read_steps = ReadSteps(scheduler)
+        self.spare_slots = SpareSlots()
+        self.busiest_user: Callable[[Sequence[Call]], str] = _unknown_user
+        self.queues: dict[Need, dict[int, dict[Client, OrderedDict[Waiter, None]]]] = {
+            need: {} for need in Need
+        }
         self.waiting: dict[Need, dict[Client, None]] = {need: {} for need in Need}
         self.waiting_clients = 0
         self.waits = dict.fromkeys(Need, 0)
         self.slowed: list[SlowedClient] = []
-        self._lines = list(self.waiting.items())
+        self._lines = list(self.queues.items())
         self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
         # The size of each large request being received, and the time when a tick first saw the request.
         self._receiving: dict[Call, int] = {}
@@ -361,6 +445,13 @@ class Backpressure:
     def waiting_calls(self, need: Need) -> int:
         """Return the number of RPCs that are waiting for the given resource."""
         return sum(len(client.waiting[need]) for client in self.waiting[need])
+
+    def has_spare_memory(self, waiter: Waiter) -> bool:
+        """Return whether a read may exceed the memory thresholds, in a spare slot of its size class."""
+        limit = self.response_bytes_max
+        if self.memory.used + waiter.size > (limit if waiter.size <= READ_BYTES else limit // 4 * 3):
+            return False
+        return self.spare_slots.has_free(waiter.size_class, limit // SPARE_BUDGET_DIVISOR)
 
     def allows_write(self, own_bytes: int) -> bool:
         """Return whether a client with `own_bytes` of in-flight proposals may propose another write."""
@@ -396,10 +487,16 @@ class Backpressure:
 
     def tick(self) -> None:
         """Drop waiters whose RPCs have ended, and mark each queue's head as overdue. Call every second."""
-        for client in {client: None for _, clients in self._lines for client in clients}:
+        for client in {client: None for clients in self.waiting.values() for client in clients}:
             client.drop_ended_calls()
-            for waiters in client.waiting.values():
-                waiters[0].is_overdue = True
+            if client.waiting:
+                # A proxy's connection has many users. It belongs to the one whose calls fill its queues.
+                calls = [waiter.call for waiters in client.waiting.values() for waiter in waiters]
+                client.user = self.busiest_user(calls) or client.user
+        for classes in self.queues.values():
+            for queues in classes.values():
+                for queue in queues.values():
+                    next(iter(queue)).is_overdue = True
         self.wake()
 
     def wake(self) -> None:
@@ -411,40 +508,66 @@ class Backpressure:
         """Resume one waiting RPC for each resource that has capacity. This is one scheduler step."""
         has_resumed = False
         try:
-            for need, clients in self._lines:
-                client = self._find_turn(need, clients) if clients else None
-                if client is not None:
+            for need, classes in self._lines:
+                turn = self._find_turn(need, classes) if classes else None
+                if turn is not None:
                     has_resumed = True
-                    self._resume(need, client.take_waiter(need))
+                    self._resume(need, turn[0], turn[1])
         finally:
             if has_resumed:
                 self.wake()
             if not self._work.size:
                 self._promised_bytes = 0
 
-    def _find_turn(self, need: Need, clients: dict[Client, None]) -> Client | None:
+    def _find_turn(
+        self, need: Need, classes: dict[int, dict[Client, OrderedDict[Waiter, None]]]
+    ) -> tuple[Client, Waiter] | None:
         # A resumed watcher does not allocate its memory until a few steps later, so count those bytes now.
         # Otherwise one free megabyte would resume all watchers, and each would read the store for nothing.
         promised = self._promised_bytes if need is Need.MESSAGE else 0
         self.memory.used += promised
-        found: Client | None = None
-        for client in clients:
-            first = client.waiting[need][0]
-            if first.call.closed or client.has_room(need, first.size, first.is_overdue):
-                found = client
-                break
+        found: tuple[Client, Waiter] | None = None
+        for size_class, queues in classes.items():
+            if found is None and not self._is_blocked(need, size_class):
+                found = _first_resumable(need, queues)
         self.memory.used -= promised
         return found
 
-    def _resume(self, need: Need, waiter: Waiter) -> None:
+    def _is_blocked(self, need: Need, size_class: int) -> bool:
+        """Return whether memory is too low for a whole class, which saves a search of all its clients."""
+        limit = self.response_bytes_max
+        if self.memory.used < limit // 8 * 5:
+            return False
+        if need is Need.READ:
+            return not self.spare_slots.has_free(size_class, limit // SPARE_BUDGET_DIVISOR)
+        return size_class > 0
+
+    def _resume(self, need: Need, client: Client, waiter: Waiter) -> None:
+        client.remove_waiter(need, waiter)
         if waiter.call.closed:
             return
+        if need is Need.READ:
+            client.take_spare_slots(waiter)
         if need is Need.MESSAGE:
             self._promised_bytes += waiter.size
         try:
             waiter.resume()
         except FAULTS as fault:
             waiter.call.fail_with(fault)
+
+
+def _first_resumable(
+    need: Need, queues: dict[Client, OrderedDict[Waiter, None]]
+) -> tuple[Client, Waiter] | None:
+    for client, queue in queues.items():
+        first = next(iter(queue))
+        if first.call.closed or client.can_resume(need, first):
+            return client, first
+    return None
+
+
+def _unknown_user(calls: Sequence[Call]) -> str:
+    return ""
 
 
 # Backpressure without limits, for calls that do not come from a transport.

@@ -4,12 +4,13 @@ A caller is identified by a token in the metadata, or by the common name in a ve
 Certificates are used only with `--client-cert-auth`. They are never used for calls through a gateway, because
 the certificate would belong to the gateway and not to the caller (CVE-2018-16886).
 
-Except for `check_user`, `check_admin` and `may_write`, call these functions only while auth is enabled.
-Writes are checked again when they are applied (`server.apply.permissions`).
+Except for `check_user`, `check_admin`, `may_write` and `busiest_user`, call these functions only while auth
+is enabled. Writes are checked again when they are applied (`server.apply.permissions`).
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
@@ -18,6 +19,8 @@ from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedTxn,
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.wire.kv_requests import Operation
@@ -39,7 +42,8 @@ def token_of(call: Call) -> str | None:
 def auth_info(member: MemberView, call: Call) -> AuthInfo:
     """Return the caller's identity, or `NO_USER` if there is no token or certificate.
 
-    This also assigns the connection to that user for fair scheduling.
+    This also assigns the connection to that user for fair scheduling, unless it has waiting calls. Then it
+    belongs to their `busiest_user`.
 
     Raises:
         InvalidAuthToken: the token is invalid.
@@ -54,8 +58,22 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
         info = NO_USER if name is None else _named_user(name, auth.revision)
     else:
         return NO_USER
-    call.client.user = info.username
+    client = call.client
+    if not client.waiting:
+        client.user = info.username
     return info
+
+
+def busiest_user(member: MemberView, calls: Sequence[Call]) -> str:
+    """Return the user whose token is in most of these calls, or "" if it is invalid or there is none."""
+    if not member.state.auth.is_enabled:
+        return ""
+    tokens = [token_of(call) for call in calls]
+    token = Counter(tokens).most_common(1)[0][0]
+    try:
+        return auth_info(member, calls[tokens.index(token)]).username
+    except AuthError:
+        return ""
 
 
 def user_info(member: MemberView, call: Call) -> AuthInfo:

@@ -228,7 +228,8 @@ class Gateway:
         is_last = False
         while not is_last:
             encoded: asyncio.Future[tuple[str, bool]] = asyncio.get_running_loop().create_future()
-            self._router.work.add(partial(_encode_slice, steps, encoded), call.client)
+            step = partial(_encode_slice, steps, encoded)
+            call.client.add_step(self._router.work, step, len(message))
             piece, is_last = await encoded
             if piece:
                 yield piece, is_last

@@ -214,11 +214,14 @@ class GatewayCall(Call):
         """End the call if it has not ended, and release its memory."""
         self.cancel()
         self._outgoing.clear()
+        self._outgoing_bytes = 0
         self._reserve(0)
         self.client.shared.request_bytes -= self._request_bytes
         self._request_bytes = 0
         if self.client.engine is None:  # an HTTP/1.1 `Client` has only this call
             self.client.drop_ended_calls()
+        else:
+            self.client.free_spare_slots()
 
     async def wait_to_receive(self, size: int) -> None:
         """Wait until the memory budget admits a request of `size` bytes, or until the call ends."""

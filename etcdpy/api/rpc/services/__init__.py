@@ -10,14 +10,17 @@
     range_stream         one RangeStream RPC
     range_compare_txn    a read-only Txn with range compares
     paged_reads          reads and sends any large response in steps
+    read_sizes           estimates the size of a read that has to wait
 
 A method receives a call and the serialized request. It responds before it returns, or later from a callback.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.api.rpc.grpc.permissions import busiest_user
 from etcdpy.api.rpc.grpc.router import Router
 from etcdpy.api.rpc.services.auth import Auth
 from etcdpy.api.rpc.services.cluster import Cluster
@@ -62,6 +65,7 @@ def make_router(
     methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
     methods += [*Usage(member).methods(), *Overload(member).methods(), *further]
     router = Router(member, methods) if tracing is None else tracing.make_router(member, methods)
+    router.backpressure.busiest_user = partial(busiest_user, member)
     router.checks.append(health.notify)
     return router
 

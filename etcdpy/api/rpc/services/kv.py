@@ -15,6 +15,7 @@ from etcdpy.api.rpc.services.paged_reads import send_txn_response
 from etcdpy.api.rpc.services.range_call import RangeCall, is_small, run_read
 from etcdpy.api.rpc.services.range_compare_txn import RangeCompareTxn
 from etcdpy.api.rpc.services.range_stream import RangeStream
+from etcdpy.api.rpc.services.read_sizes import estimate_range, estimate_response, estimate_txn, wait_to_read
 from etcdpy.proto.rpc_pb2 import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -136,15 +137,17 @@ class KV(Service):
         read = partial(self._start_stream, call, request)
         self._run_read(call, read, is_serializable=request.serializable)
 
-    def _start_stream(self, call: Call, request: RangeRequest, is_admitted: bool = False) -> None:
+    def _start_stream(self, call: Call, request: RangeRequest, size: int | None = None) -> None:
+        """Start a RangeStream, or queue it. `size` is its estimated size if it has waited for admission."""
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, request.key, request.range_end)
         if self._member.is_damaged:
             self._member.guard.check_keys([(request.key, request.range_end)], request.revision)
-        if is_admitted or call.client.admits(Need.READ, READ_BYTES):
-            RangeStream(self._member, self.header, call, request)
+        if size is not None or call.client.admits(Need.READ, READ_BYTES):
+            RangeStream(self._member, self.header, call, request, size or 0)
         else:
-            call.client.wait(call, Need.READ, READ_BYTES, partial(self._start_stream, call, request, True))
+            size = estimate_range(self._member.state.store, request)
+            wait_to_read(call, size, partial(self._start_stream, call, request, size))
 
     def txn(self, call: Call, data: bytes) -> None:
         """Run a transaction. Read-only transactions bypass the Raft log."""
@@ -195,15 +198,15 @@ class KV(Service):
         if not self._member.has_space(request):
             raise NoSpace
 
-    def _read_txn(self, call: Call, request: MessageTxn, is_admitted: bool = False) -> None:
-        """Run a read-only Txn and record its duration. Large reads are subject to backpressure."""
+    def _read_txn(self, call: Call, request: MessageTxn, size: int | None = None) -> None:
+        """Run a read-only Txn and record its duration, or queue it. `size` is as in `_start_stream`."""
         member, client = self._member, call.client
         started = member.clock()
 
         def on_read(success: bool) -> None:
             member.metrics.requests.observe("readonly_txn", member.clock() - started, success=success)
 
-        is_admitted = is_admitted or client.admits(Need.READ, READ_BYTES)
+        is_admitted = size is not None or client.admits(Need.READ, READ_BYTES)
         store = member.state.store
         ranges_before = store.metrics.ranges
         response: TxnResponse | LargeTxnResponse | None = None
@@ -216,7 +219,7 @@ class KV(Service):
             if not any(compare.range_end for compare in request.compares()):
                 response = read_txn(store, request)
             elif is_admitted:
-                RangeCompareTxn(member, self.header, call, request, on_read)
+                RangeCompareTxn(member, self.header, call, request, on_read, size or 0)
                 return
         except FAULTS as fault:
             on_read(not isinstance(fault, MvccError))  # etcd's metrics count "permission denied" as a success
@@ -224,12 +227,13 @@ class KV(Service):
         if response is not None and (is_admitted or _may_pass(call, response)):
             store.metrics.count_txn(store.metrics.ranges - ranges_before)
             on_read(True)
-            send_txn_response(member, self.header(store.revision), call, response)
+            send_txn_response(member, self.header(store.revision), call, response, size=size or 0)
             return
+        size = estimate_txn(store, request) if response is None else estimate_response(response)
         if isinstance(response, LargeTxnResponse):
             response.close()
         store.metrics.ranges = ranges_before
-        client.wait(call, Need.READ, READ_BYTES, partial(self._read_txn, call, request, True))
+        wait_to_read(call, size, partial(self._read_txn, call, request, size))
 
     def _send_txn_result(self, call: Call, result: Result) -> None:
         """Send the result of a Txn, whose ranges may be too large to be read at once."""

@@ -36,6 +36,7 @@ class LongRange(LargeResponse):
         opened: OpenRange,
         cache_key: CacheKey | None,
         on_read: Callable[[bool], None],
+        size: int,
     ) -> None:
         self._cache_key = cache_key
         self.followers: list[Callable[[EncodedList | None], None]] = []
@@ -49,6 +50,7 @@ class LongRange(LargeResponse):
             lambda ranges: [ranges[0], ranges[0].tail],
             RESPONSE_BYTES_MAX,
             on_read,
+            size=size,
         )
 
     def _reply(self, encoded: EncodedList) -> None:

@@ -51,6 +51,8 @@ LEAN_CHUNK_BYTES: Final = 16 * 1024
 LEAN_ROWS: Final = 128
 # Estimated memory of one index entry held by a reader, including its key.
 ROW_BYTES: Final = 200
+# The bytes of a response that take about as long as one row that a step visits.
+VISITED_ROW_BYTES: Final = 16
 # Under memory pressure, only one read at a time may sort more than this many bytes.
 SORTED_BYTES_MAX: Final = 128 * 1024
 
@@ -64,6 +66,7 @@ class PagedRead:
         on_read: called with True once everything has been read, or with False if the RPC ends earlier.
         may_wait: whether the read may wait for memory or for a fetch. False when responding to a committed
             write, because a compaction during the wait could discard the data for the response.
+        size: the expected size, or 0. Steps are scheduled by it, or by the work so far if that is more.
     """
 
     def __init__(
@@ -74,7 +77,10 @@ class PagedRead:
         on_read: Callable[[bool], None] | None = None,
         *,
         may_wait: bool = True,
+        size: int = 0,
     ) -> None:
+        self._size = size
+        self._visited_bytes = 0
         self._member = member
         self._call = call
         self._client = call.client
@@ -120,7 +126,15 @@ class PagedRead:
         if not self._is_scheduled:
             self._is_scheduled = True
             self._client.running_reads += 1
-            self._member.work.add(partial(self._run, step), self._client)
+            self._enqueue(step)
+
+    def _enqueue(self, step: Callable[[], None]) -> None:
+        self._client.add_step(self._member.work, partial(self._run, step), self._size)
+
+    def _count_work(self, size: int, rows: int) -> None:
+        """Add a step's bytes and rows to the work so far, which corrects an estimate that was too low."""
+        self._visited_bytes += size + rows * VISITED_ROW_BYTES
+        self._size = max(self._size, self._visited_bytes)
 
     def _wait(self, need: Need, size: int, step: Callable[[], None]) -> None:
         """Run a step once the memory budget allows it."""
@@ -143,7 +157,7 @@ class PagedRead:
 
     def _run(self, step: Callable[[], None]) -> None:
         for reader in self._readers:
-            if reader.fetch(partial(self._member.work.add, partial(self._run, step), self._client)):
+            if reader.fetch(partial(self._enqueue, step)):
                 return
         self._is_scheduled = False
         self._client.running_reads -= 1
@@ -201,7 +215,7 @@ class LargeResponse(PagedRead):
         make_parts: called with the measured ranges; returns the rest of the message as ordered parts.
         bytes_max: a larger response is read twice instead of buffered, if the transport can stream it.
         on_read: see PagedRead; the ranges count as read once they have been measured.
-        may_wait: see PagedRead.
+        may_wait, size: see PagedRead.
     """
 
     def __init__(
@@ -215,8 +229,10 @@ class LargeResponse(PagedRead):
         on_read: Callable[[bool], None] | None = None,
         *,
         may_wait: bool = True,
+        size: int = 0,
     ) -> None:
-        super().__init__(member, call, [one.reader for one in ranges], on_read, may_wait=may_wait)
+        readers = [one.reader for one in ranges]
+        super().__init__(member, call, readers, on_read, may_wait=may_wait, size=size)
         self._head = head
         self._make_parts = make_parts
         self._bytes_max = bytes_max if call.client.may_buffer else 0
@@ -251,6 +267,7 @@ class LargeResponse(PagedRead):
         fields = kv_fields(kvs)
         size = total_size(fields)
         measured.size += size
+        self._count_work(size, measured.reader.rows)
         if not self._is_collecting:
             return
         measured.fields += fields
@@ -344,8 +361,9 @@ def send_txn_response(
     response: TxnResponse | LargeTxnResponse,
     *,
     may_wait: bool = True,
+    size: int = 0,
 ) -> None:
-    """Respond to a Txn, after reading the rest of its ranges."""
+    """Respond to a Txn, after reading the rest of its ranges. See `PagedRead` for the last arguments."""
     if not isinstance(response, LargeTxnResponse):
         call.reply(encoded_header + response.SerializeToString())
         return
@@ -357,8 +375,8 @@ def send_txn_response(
         revisions = [one.revision for one in response.ranges]
         return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
-    ranges = response.ranges
-    LargeResponse(member, call, encoded_header, ranges, make_parts, TXN_RESPONSE_BYTES_MAX, may_wait=may_wait)
+    ranges, bytes_max = response.ranges, TXN_RESPONSE_BYTES_MAX
+    LargeResponse(member, call, encoded_header, ranges, make_parts, bytes_max, may_wait=may_wait, size=size)
 
 
 def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]]) -> tuple[list[Part], int]:

@@ -9,6 +9,7 @@ from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, TINY_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read
 from etcdpy.api.rpc.services.long_range import LongRange
+from etcdpy.api.rpc.services.read_sizes import estimate_range, shorten_first_step, wait_to_read
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import (
     LIST_BYTES_MIN,
@@ -39,10 +40,11 @@ class RangeCall:
 
     If `request` is None, the current value of `key` is read. The size of a response is not known in advance,
     so if backpressure does not allow a large read, we read only a small amount at first. If that does not
-    complete the response, the RPC waits for admission and starts over.
+    complete the response, the RPC waits for admission by its estimated size, and starts over.
     """
 
     __slots__ = (
+        "_admitted_bytes",
         "_arrived",
         "_began",
         "_call",
@@ -52,6 +54,7 @@ class RangeCall:
         "_member",
         "_request",
         "_service",
+        "_size",
     )
 
     def __init__(
@@ -63,6 +66,8 @@ class RangeCall:
         self._key = key
         self._request = request
         self._is_admitted = False
+        self._size = 0  # the size with which the RPC has last waited
+        self._admitted_bytes = 0  # the memory for which it has waited, if its response was complete
         self._clock: Callable[[], float] = member.clock
         self._arrived = self._began = self._clock()
 
@@ -134,7 +139,8 @@ class RangeCall:
             self._call.client.running_reads += 1
             cached.followers.append(partial(self._follow, request, store.revision))
         else:
-            self._call.client.wait(self._call, Need.READ, READ_BYTES, self._resume)
+            self._size = estimate_range(store, request)
+            wait_to_read(self._call, self._size, self._resume)
 
     def _follow(self, request: RangeRequest, revision: int, encoded: EncodedList | None) -> None:
         """Respond with the result of an identical request, or read the range if `encoded` is None."""
@@ -143,13 +149,13 @@ class RangeCall:
         def respond() -> None:
             client.running_reads -= 1
             client.shared.wake()
-            self._is_admitted = client.has_room(Need.MESSAGE, READ_BYTES)
+            self._is_admitted = self._is_admitted or client.has_room(Need.MESSAGE, READ_BYTES)
             if encoded is None:
                 run_read(self._call, partial(self._start_range, request, None))
             else:
                 run_read(self._call, partial(self._send_shared, revision, encoded))
 
-        self._member.work.add(respond, client)
+        client.add_step(self._member.work, respond, self._size if encoded is None else encoded.size)
 
     def _send_shared(self, revision: int, encoded: EncodedList) -> None:
         self._member.state.store.metrics.ranges += 1
@@ -166,6 +172,8 @@ class RangeCall:
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)
         reader.may_put_off = is_admitted
+        if not is_admitted:
+            shorten_first_step(reader, request)
         try:
             kvs = reader.read(0, STEP_BYTES if is_admitted and client.may_buffer else SMALL_BYTES)
         except FAULTS:
@@ -174,12 +182,17 @@ class RangeCall:
         header = self._service.header(store.revision)
         if is_admitted and not reader.at_end:
             opened = OpenRange(store.revision, reader, kvs)
-            LongRange(self._member, call, header, opened, cache_key, self._record_read)
+            LongRange(self._member, call, header, opened, cache_key, self._record_read, self._size)
             return
+        size = total_size(kvs) if reader.at_end else reader.estimate_size(kvs)
         reader.close()
-        size = total_size(kvs)
-        if not is_admitted and not (reader.at_end and is_small(call, size)):
-            self._wait(size if reader.at_end else READ_BYTES)
+        if not reader.at_end:
+            store.metrics.ranges -= 1
+            self._size = size
+            wait_to_read(call, size, self._resume)
+            return
+        if not is_admitted and not is_small(call, size):
+            self._wait(size)
             return
         self._record_read(True)
         if size < LIST_BYTES_MIN:
@@ -197,13 +210,18 @@ class RangeCall:
             return self._is_admitted or is_small(call, size)
         memory = call.memory_of(size, part)
         if self._is_admitted:
-            return memory <= 2 * READ_BYTES or call.client.has_room(Need.MESSAGE, memory, True)
+            return (
+                memory <= 2 * READ_BYTES
+                or size <= self._admitted_bytes
+                or call.client.has_room(Need.MESSAGE, memory, True)
+            )
         return call.client.admits(Need.READ, memory)
 
     def _wait(self, size: int) -> None:
         """Discard the partial read, and start over once a response of `size` bytes fits the budget."""
         self._member.state.store.metrics.ranges -= 1
         self._is_admitted = False
+        self._size = self._admitted_bytes = size
         need = Need.MESSAGE if size <= SMALL_BYTES else Need.READ
         self._call.client.wait(self._call, need, size, self._resume if need is Need.READ else self.run)
 

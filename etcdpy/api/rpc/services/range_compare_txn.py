@@ -55,8 +55,9 @@ class RangeCompareTxn(PagedRead):
         call: Call,
         request: DecodedTxn,
         on_read: Callable[[bool], None],
+        size: int,
     ) -> None:
-        super().__init__(member, call, (), on_read)
+        super().__init__(member, call, (), on_read, size=size)
         self._header = header
         self._request = request
         self._begin()
@@ -76,6 +77,7 @@ class RangeCompareTxn(PagedRead):
         self._steps.close()
 
     def _compare_next(self) -> None:
+        self._count_work(0, self._store.rows_max)
         try:
             is_decided = next(self._steps, self) is self or self._compares.has_failed
             if is_decided:
@@ -93,4 +95,5 @@ class RangeCompareTxn(PagedRead):
         response = read_branches(self._reader, request, [succeeded])
         self._report_read(success=True)
         self._store.metrics.count_txn(len(request.compares()) + len(request.branch(succeeded)))
-        send_txn_response(self._member, self._header(self._reader.revision), self._call, response)
+        head = self._header(self._reader.revision)
+        send_txn_response(self._member, head, self._call, response, size=self._size)

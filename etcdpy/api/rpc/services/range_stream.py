@@ -34,7 +34,7 @@ class RangeStream(PagedRead):
     """
 
     def __init__(
-        self, member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest
+        self, member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest, size: int
     ) -> None:
         store = member.state.store
         self._request = request
@@ -50,7 +50,7 @@ class RangeStream(PagedRead):
             self._reader, self._is_sorted = store.open_range(in_key_order), False
         # The first keys in key order, held back until it is known whether the result is to be sorted.
         self._held: list[bytes] | None = None if self._reader is self._sorted else []
-        super().__init__(member, call, [self._reader, self._sorted])
+        super().__init__(member, call, [self._reader, self._sorted], size=size)
         call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
 
@@ -89,6 +89,7 @@ class RangeStream(PagedRead):
             reads.observe(self._read_s + clock() - started, success=False)
             raise
         self._read_s += clock() - started
+        self._count_work(total_size(kvs), reader.rows)
         if self._held is not None:
             kvs, self._held = self._held + kvs, None
             if not reader.at_end and len(kvs) < FIRST_CHUNK_KEYS:

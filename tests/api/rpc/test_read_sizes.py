@@ -1,0 +1,189 @@
+"""A read waits according to its size: neither smaller nor larger reads keep it from finishing."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from etcdpy.api.rpc.grpc.backpressure import CROWDED_CALLS, READ_BYTES, Backpressure, Client, Need
+from etcdpy.api.rpc.grpc.size_classes import class_of
+from etcdpy.api.rpc.services.read_sizes import estimate_range
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.scheduler import Scheduler
+from etcdpy.state.auth import AuthInfo
+from tests.api.rpc.fakes import FakeMember, RecordingCall
+from tests.api.rpc.harness import run_async
+from tests.api.rpc.test_backpressure import (
+    KIB,
+    LIMIT,
+    MIB,
+    OK,
+    RANGE,
+    RANGE_STREAM,
+    TXN,
+    list_request,
+    open_window,
+    pass_time,
+    send_lists,
+    small_port,
+)
+from tests.api.rpc.test_client_attacks import open_peer
+from tests.api.rpc.test_gateway import HttpPeer, b64
+from tests.support.waiting import wait_until
+
+SMALL = {"key": b"s", "range_end": b"t"}
+MODEST_RANGES = [
+    pb.RangeRequest(**SMALL, limit=10),
+    pb.RangeRequest(**SMALL, count_only=True),
+    pb.RangeRequest(**SMALL, limit=1, sort_order="DESCEND", sort_target="MOD"),
+    pb.RangeRequest(key=b"value"),
+]
+MODEST_READS = [
+    *((RANGE, one) for one in MODEST_RANGES),
+    *((TXN, pb.TxnRequest(success=[{"request_range": one}])) for one in MODEST_RANGES),
+    (TXN, pb.TxnRequest(compare=[pb.Compare(**SMALL, target="VERSION", version=1)])),
+    (RANGE_STREAM, MODEST_RANGES[0]),
+]
+
+
+def write_modest_keys(member):
+    """Write a value of 100 kB, and more small keys than one step visits."""
+    member.state.store.rows_max = 128
+    member.write(b"value", bytes(100_000))
+    for number in range(200):
+        member.write(b"s%03d" % number)
+
+
+@pytest.mark.parametrize("path", [RANGE, RANGE_STREAM, TXN])
+@run_async
+async def test_modest_reads_pass_the_lists_of_their_connection(tmp_path, path):
+    async with small_port(tmp_path) as scene:
+        write_modest_keys(scene.member)
+        peer = await open_peer(scene.url, window=100)
+        send_lists(peer, 200, path)
+        await wait_until(lambda: scene.shared.is_short)
+        for method, request in MODEST_READS:
+            stream_id = peer.send_request(method, request.SerializeToString())
+            open_window(peer, stream_id)
+            assert (await asyncio.wait_for(peer.response(stream_id), 10)).status == OK
+        assert scene.shared.waiting_calls(Need.READ) > 50
+
+
+@run_async
+async def test_modest_reads_pass_while_lists_of_other_connections_fill_the_memory(tmp_path):
+    async with small_port(tmp_path) as scene:
+        write_modest_keys(scene.member)
+        lists, peer = await open_peer(scene.url, window=100), await open_peer(scene.url)
+        others = Client(scene.shared, "others")
+        others.reserve(LIMIT * 5 // 8)
+        send_lists(lists, 20)
+        await wait_until(lambda: scene.shared.waiting_calls(Need.READ) == 19)
+        for method, request in MODEST_READS:
+            assert (await asyncio.wait_for(peer.call(method, request.SerializeToString()), 10)).status == OK
+        gateway = await HttpPeer.connect(scene.url)
+        assert (await gateway.request("/v3/kv/range", json.dumps({"key": b64(b"value")}))).status == 200
+        assert scene.shared.waiting_calls(Need.READ) == 19
+        others.reserve(-others.reserved_bytes)
+
+
+class Queues:
+    """Backpressure on a scheduler that the test runs. `started` has the names of the resumed reads."""
+
+    def __init__(self):
+        self.scheduled, self.started = [], []
+        self.scheduler = Scheduler(self.scheduled.append, lambda: 0.0)
+        self.shared = Backpressure(self.scheduler, lambda: True)
+        self.shared.set_limits(LIMIT, LIMIT)
+
+    def wait(self, client, name, size):
+        call = RecordingCall()
+        client.wait_to_read(call, size, min(size, READ_BYTES), lambda: self.started.append(name))
+        return call
+
+    def run(self):
+        self.shared.wake()
+        while self.scheduled:
+            self.scheduled.pop()()
+
+
+def test_large_read_starts_although_smaller_ones_keep_the_memory_full():
+    queues = Queues()
+    smaller = Client(queues.shared, "smaller")
+    smaller.reserve(LIMIT * 5 // 8)
+    for _ in range(50):
+        queues.wait(smaller, "smaller", 100 * KIB)
+    large = [queues.wait(Client(queues.shared, "large"), "large", 50 * MIB) for _ in range(3)]
+    for number, call in enumerate(large):
+        queues.run()
+        assert queues.started.count("large") == number + 1, "one at a time, so memory stays bounded"
+        call.finish()
+
+
+def test_size_classes_take_turns_for_admission():
+    queues = Queues()
+    for name, size, count in (("large", 4 * MIB, 100), ("smaller", MIB, 2)):
+        for _ in range(count):
+            queues.wait(Client(queues.shared, name), name, size)
+    queues.run()
+    assert queues.started[:5] == ["large", "smaller", "large", "smaller", "large"]
+
+
+@pytest.mark.parametrize("user", ["", "root"])
+def test_size_classes_take_turns_for_steps(user):
+    queues, steps = Queues(), []
+    for name, size, count in (("large", 4 * MIB, 100), ("smaller", MIB, 2)):
+        for _ in range(count):
+            client = Client(queues.shared, name)
+            client.user = user
+            client.add_step(queues.scheduler, lambda name=name: steps.append(name), size)
+    queues.run()
+    assert steps[:5] == ["large", "smaller", "large", "smaller", "large"]
+
+
+def test_reads_queue_by_size_while_many_calls_wait_for_their_first_step():
+    queues = Queues()
+    client = Client(queues.shared, "client")
+    for _ in range(CROWDED_CALLS):
+        assert client.admits(Need.READ, READ_BYTES)
+        queues.scheduler.add(list)
+    assert not client.admits(Need.READ, READ_BYTES)
+
+
+@pytest.mark.parametrize(
+    ("fields", "size"),
+    [
+        ({}, 3_000_000),
+        ({"limit": 200}, 200_000),
+        ({"limit": 10}, 10_000),
+        ({"count_only": True}, 0),
+        ({"sort_order": "DESCEND", "sort_target": "MOD"}, 3_000_000),
+    ],
+)
+def test_estimate_is_within_one_size_class(fields, size):
+    member = FakeMember()
+    for number in range(3000):
+        member.write(b"k%04d" % number, bytes(1000))
+    store = member.state.store
+    estimate = estimate_range(store, pb.RangeRequest(key=b"k", range_end=b"l", **fields))
+    assert abs(class_of(estimate) - class_of(size)) <= 1
+    assert store.metrics.ranges == 0
+
+
+@run_async
+async def test_log_names_the_user_whose_calls_fill_the_queue_of_a_shared_connection(tmp_path):
+    async with small_port(tmp_path) as scene:
+        auth = scene.member.state.auth
+        auth.is_enabled, auth.check_read = True, lambda *_: None
+        auth.identify = lambda token: AuthInfo(token, auth.revision)
+        peer = await open_peer(scene.url, window=100)
+        for number in range(200):
+            peer.send_request(RANGE, list_request(number).SerializeToString(), ("token", "flooder"))
+        await wait_until(lambda: scene.shared.is_short and scene.shared.waiting_calls(Need.READ) > 100)
+        for _ in range(2):
+            pass_time(scene, 0)
+            await peer.call(RANGE, pb.RangeRequest(key=b"none").SerializeToString(), ("token", "victim"))
+            scene.port.report_slowed_clients()
+        (line,) = scene.log.find("slowing down a client")
+        assert line["user"] == "flooder"
