@@ -8,7 +8,7 @@ could not run on this machine.
 
 import sys
 
-from . import large, leases, overload, peers, store, storms, volumes
+from . import large, leases, overload, peers, read_sizes, store, storms, volumes
 from .runner import main
 
 INCIDENTS = (
@@ -17,6 +17,7 @@ INCIDENTS = (
     *store.INCIDENTS,
     *large.INCIDENTS,
     *overload.INCIDENTS,
+    *read_sizes.INCIDENTS,
     *storms.INCIDENTS,
     *volumes.INCIDENTS,
 )
