@@ -195,18 +195,22 @@ def test_too_long_message_ends_only_its_stream(stream: MemoryClient, service: Se
     assert (response.messages, response.status[0], service.events) == ([b"earlier"], 8, ["cancel"])
 
 
-@pytest.mark.parametrize("end", ["finish", "fail"])
-def test_incomplete_long_reply_resets_the_stream(stream: MemoryClient, service: Service, end: str) -> None:
-    """If trailers followed, some clients would treat the incomplete message as complete."""
+def test_incomplete_long_reply_resets_the_stream(stream: MemoryClient, service: Service) -> None:
+    """If the status OK followed, some clients would treat the incomplete message as complete."""
     service.call.start_long_reply(100)
     service.call.continue_long_reply([b"x" * 40, b"y" * 59])
-    if end == "finish":
-        service.call.finish()
-    else:
-        service.call.fail(RpcError(Code.OUT_OF_RANGE, "lost"))
+    service.call.finish()
     assert service.call.closed
     stream.flush()
     assert stream.response(1).reset == ErrorCode.INTERNAL_ERROR
+
+
+def test_failed_long_reply_ends_with_its_status(stream: MemoryClient, service: Service) -> None:
+    service.call.start_long_reply(100)
+    service.call.continue_long_reply([b"x" * 40])
+    service.call.fail(RpcError(Code.OUT_OF_RANGE, "lost"))
+    stream.flush()
+    assert stream.response(1).status == (Code.OUT_OF_RANGE, "lost")
 
 
 def test_complete_long_reply_succeeds(stream: MemoryClient, service: Service) -> None:

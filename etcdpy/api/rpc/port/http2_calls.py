@@ -689,9 +689,6 @@ class Http2Call(Call):
         """End the call with an error. If nothing has been sent yet, this is a Trailers-Only response."""
         if self._closed:
             return
-        if self._unsent_bytes:
-            self._reset()
-            return
         self.flush_batch()
         self._count_failure(error.code)
         if error.code is Code.RESOURCE_EXHAUSTED and error.message in _REFUSALS:
@@ -707,7 +704,7 @@ class Http2Call(Call):
     def _reset(self) -> None:
         """Reset the stream to abort a partly sent message.
 
-        If we sent trailers instead, some clients would treat the partial message as complete.
+        If we sent the status OK instead, some clients would treat the partial message as complete.
         """
         self._count_failure(Code.INTERNAL)
         self._connection.engine.sender.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
