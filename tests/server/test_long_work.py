@@ -11,7 +11,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.client import AsyncClient
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.background.compaction import COMPACTION_HOLD_S_MAX
+from etcdpy.server.background.compaction_holds import HOLD_S_MAX
 from etcdpy.state.mvcc import Compacted, Store
 from tests.support.waiting import wait_until
 
@@ -84,8 +84,9 @@ async def test_a_compaction_waits_for_a_read_for_a_limited_time(server: Server, 
     assert all(b"old" in kv for kv in kvs)
     quick.close()
     assert store.compactor.is_pending
-    clock = server.member.clock
-    server.member.clock = lambda: clock() + 2 * COMPACTION_HOLD_S_MAX
+    compactions, now = server._runtime.background.compactions, server.member.clock()
+    for second in range(1, int(HOLD_S_MAX) + 2):
+        compactions.tick(now + second)
     await wait_until(lambda: not store.compactor.is_pending)
     with pytest.raises(Compacted):
         slow.read()

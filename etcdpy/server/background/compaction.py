@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.auto_compaction import AutoCompactor
+from etcdpy.server.background.compaction_holds import CompactionHolds
 from etcdpy.server.errors import DataLoss
 
 if TYPE_CHECKING:
@@ -20,12 +21,6 @@ if TYPE_CHECKING:
 
 # If there are more unflushed operations than this, a compaction waits for a flush before its next step.
 COMPACTION_OPERATIONS_MAX = 10_000
-# How long a compaction waits for reads that still need the compacted revisions. After that, those reads fail.
-# Without this limit, a client that stops reading would make the database grow indefinitely.
-COMPACTION_HOLD_S_MAX = 60.0
-# A compaction does not wait for reads once the data fills this fraction of the quota, because writes take
-# priority.
-COMPACTION_HOLD_QUOTA_SHARE = 0.8
 # The pause after a step is as long as the step. Above this rate of writes it is longer by the factor, so that
 # it takes less than a tenth of the time, unless the data fills this fraction of the quota.
 BUSY_WRITES_PER_S = 1000
@@ -63,7 +58,7 @@ class Compactions:
         self._started_at: float | None = None
         self._started_revision = 0  # of the compaction at `_started_at`
         self._measured_at, self._measured_index, self._writes_per_s = 0.0, 0, 0.0
-        self._held_since: float | None = None
+        self._holds = CompactionHolds(member)
         self._is_sleeping = False
         self._callbacks: list[Callable[[Exception | None], None]] = []
         self._stuck: Compactor | None = None  # a repair replaces the compactor, which ends this state
@@ -72,7 +67,10 @@ class Compactions:
 
     def resume(self) -> None:
         """Start or continue removing records if a compaction is pending."""
-        if (self._member.state.store.compactor.is_pending or self._callbacks) and not self._is_sleeping:
+        is_pending = self._member.state.store.compactor.is_pending
+        if is_pending:
+            self._holds.note_scheduled()
+        if (is_pending or self._callbacks) and not self._is_sleeping:
             self._job.wake()
 
     def when_finished(self, done: Callable[[Exception | None], None]) -> None:
@@ -84,6 +82,7 @@ class Compactions:
 
     def tick(self, now: float) -> None:
         """Resume a delayed compaction. On the leader, propose an automatic compaction if one is due."""
+        self._holds.tick(now)
         self.resume()
         member = self._member
         revision = self._automatic.due(now, member.state.store.revision) if member.is_leader else None
@@ -111,7 +110,7 @@ class Compactions:
             return False
         if state.store.compactor.pauses:
             return False  # the next tick retries
-        if state.applier.is_busy or self._waits_for_reads(began):
+        if state.applier.is_busy or self._holds.must_wait():
             return False
         rows_max = min(config.compaction_batch_limit, member.scheduler.rows_max, self._volumes.removals_max)
         has_more = self._compact(rows_max)
@@ -186,18 +185,3 @@ class Compactions:
         callbacks, self._callbacks = self._callbacks, []
         for done in callbacks:
             done(error)
-
-    def _waits_for_reads(self, now: float) -> bool:
-        """Return whether to wait for running reads. Fail them if the compaction cannot wait any longer."""
-        state = self._member.state
-        if not state.store.compactor.is_held:
-            self._held_since = None
-            return False
-        if self._held_since is None:
-            self._held_since = now
-        is_nearly_full = 0 < COMPACTION_HOLD_QUOTA_SHARE * state.quota.limit_bytes <= state.backend.live_bytes
-        if now - self._held_since < COMPACTION_HOLD_S_MAX and not is_nearly_full:
-            return True
-        self._held_since = None
-        state.store.compactor.break_holds()
-        return False

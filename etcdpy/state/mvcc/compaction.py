@@ -26,7 +26,7 @@ then has no hash.
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import Final
+from typing import Final, Protocol
 
 from etcdpy.state.mvcc.compaction_hash import (
     CompactionHash,
@@ -349,23 +349,38 @@ class Compaction:
             self._findings.append(finding)
 
 
+class HeldResponse(Protocol):
+    """A response to a client that is still being read from the store."""
+
+    def progress(self) -> object:
+        """Return a value that changes when the client reads, or None if the client has nothing to read."""
+
+    def give_up(self) -> tuple[str, str, str]:
+        """End the response because its holds are broken. Return the client's address, user and method."""
+
+
 class ReadHold:
     """Prevents compactions from removing records that a multi-step read still needs.
 
     A compaction above `revision` removes nothing until `release` is called. If the read takes too long,
     `Compactor.break_holds` sets `is_broken` and the read fails.
+
+    Attributes:
+        response: the response that the read is for, if any, until the hold is released.
     """
 
-    __slots__ = ("_holds", "is_broken", "revision")
+    __slots__ = ("_holds", "is_broken", "response", "revision")
 
     def __init__(self, holds: "set[ReadHold]", revision: int) -> None:
         self._holds = holds
         self.revision = revision
         self.is_broken = False
+        self.response: HeldResponse | None = None
         holds.add(self)
 
     def release(self) -> None:
         self._holds.discard(self)
+        self.response = None
 
 
 class Compactor:
@@ -418,6 +433,14 @@ class Compactor:
             return False
         revision = self._waiting[0].revision
         return any(hold.revision < revision for hold in self._holds)
+
+    def responses(self, *, only_holding: bool = False) -> list[HeldResponse]:
+        """Return the responses that have a hold, or only those that hold up the next compaction."""
+        found: dict[HeldResponse, None] = {}
+        for hold in self._holds:
+            if hold.response is not None and (not only_holding or hold.revision < self._waiting[0].revision):
+                found[hold.response] = None
+        return list(found)
 
     def break_holds(self) -> None:
         """Unblock the next compaction by failing the reads that are holding it up."""

@@ -34,6 +34,7 @@ from etcdpy.storage.backend import READ_ERRORS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.state.mvcc.compaction import HeldResponse
     from etcdpy.state.mvcc.store import Store
 
 # Maximum rows per step, unless the store's `rows_max` is lower.
@@ -132,6 +133,12 @@ class RangeReader:
     def at_end(self) -> bool:
         """Whether all chunks have been read."""
         return self._is_selected and not self._entries
+
+    @property
+    def names_revision(self) -> bool:
+        """Whether the request asks for a specific revision."""
+        revision: int = self._request.revision
+        return revision > 0
 
     @property
     def rows_in_memory(self) -> int:
@@ -255,6 +262,10 @@ class RangeReader:
             elif not keeps_order:
                 self._ranking = Ranking(self._request, self._values)
                 self._begin_scan()
+
+    def serve(self, response: "HeldResponse") -> None:
+        """Name the response that this read is for, so that a waiting compaction can observe and end it."""
+        self._hold.response = response
 
     def close(self) -> None:
         """Stop reading, so that compactions can continue."""

@@ -61,6 +61,8 @@ VALUES_MAX = 100_000
 HALF_CLOSED_SECONDS = 1.0
 # Maximum bytes of JSON produced in one scheduler step.
 SLICE_BYTES = 256 * 1024
+# An abort discards the write buffer. So many spaces push an error text out of it first.
+ERROR_PADDING_BYTES = 96 * 1024
 
 HTTP_STATUS = {
     Code.OK: 200,
@@ -339,7 +341,10 @@ class Gateway:
 
 
 async def _write_converted(request: Request, call: GatewayCall) -> None:
-    """Stream a large Range response as JSON. On failure, abort so the client can tell it is incomplete."""
+    """Stream a large Range response as JSON. On failure, write the error and abort the response.
+
+    The status 200 has been sent. So the body is left invalid and unterminated, which no client can miss.
+    """
     await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
     while not call.closed or call.status.code is Code.OK:
         if pieces := call.take_messages():
@@ -349,6 +354,7 @@ async def _write_converted(request: Request, call: GatewayCall) -> None:
             return
         else:
             await call.wait_for_output()
+    await request.write(b'\n{"error":%b}\n' % _status_body(call.status), b" " * ERROR_PADDING_BYTES)
     raise ConnectionAbortedError(call.status.message)
 
 

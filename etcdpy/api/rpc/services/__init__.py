@@ -11,6 +11,7 @@
     range_compare_txn    a read-only Txn with range compares
     paged_reads          reads and sends any large response in steps
     read_sizes           estimates the size of a read that has to wait
+    unfinished_reply     ends a partly sent response with a status
 
 A method receives a call and the serialized request. It responds before it returns, or later from a callback.
 """

@@ -239,7 +239,9 @@ class KV(Service):
         """Send the result of a Txn, whose ranges may be too large to be read at once."""
         response = result.response
         if isinstance(response, LargeTxnResponse):
-            send_txn_response(self._member, self.header(result.revision), call, response, may_wait=False)
+            branch = "success" if response.response.succeeded else "failure"
+            applied = f"the txn was applied at revision {result.revision} ({branch} branch)"
+            send_txn_response(self._member, self.header(result.revision), call, response, applied=applied)
         else:
             self.send_result(call, result)
 

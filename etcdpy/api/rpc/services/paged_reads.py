@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large
+from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, Code, RpcError, reply_too_large, to_rpc_error
+from etcdpy.api.rpc.services.unfinished_reply import fail_long_reply
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.proto.wire.responses import (
@@ -29,6 +30,7 @@ from etcdpy.proto.wire.responses import (
 )
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.errors import Stopped
+from etcdpy.state.mvcc import Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -56,6 +58,7 @@ VISITED_ROW_BYTES: Final = 16
 # Under memory pressure, only one read at a time may sort more than this many bytes.
 SORTED_BYTES_MAX: Final = 128 * 1024
 
+_COMPACTED_MEANWHILE: Final = "its revision has been compacted before the client had read it"
 _EMPTY_HEADER: Final = b"\x0a\x00"
 
 
@@ -91,11 +94,31 @@ class PagedRead:
         self._readers = readers
         for reader in readers:
             reader.may_put_off = may_wait
+            reader.serve(self)
         self._on_read = on_read
         self._is_scheduled = False
+        self._steps_done = 0
+        self._is_closed = False
         call.on_cancel = self._close
 
+    def progress(self) -> object:
+        """Return a value that changes when the client reads, or None if the client has nothing to read."""
+        pending = self._call.pending_bytes
+        return (self._steps_done, pending) if pending else None
+
+    def give_up(self) -> tuple[str, str, str]:
+        """End the RPC for a compaction. Return the client's address, its user and the method."""
+        call = self._call
+        user = self._client.shared.busiest_user([call])
+        self._fail(Compacted("a response has delayed a compaction for too long"))
+        return call.peer, user, call.path
+
+    def _fail(self, error: Exception) -> None:
+        self._close()
+        self._call.fail_with(error)
+
     def _close(self) -> None:
+        self._is_closed = True
         for reader in self._readers:
             reader.close()
         self._readers = ()
@@ -162,7 +185,7 @@ class PagedRead:
         self._is_scheduled = False
         self._client.running_reads -= 1
         self._client.shared.wake()
-        if self._call.closed:
+        if self._is_closed or self._call.closed:
             self._close()
             return
         shared = self._client.shared
@@ -174,11 +197,11 @@ class PagedRead:
         try:
             if self._member.state.store is not self._store:
                 raise Stopped  # a snapshot from the leader has replaced the store
+            self._steps_done += 1
             step()
             self._reserve_readers()
         except FAULTS as error:
-            self._close()
-            self._call.fail_with(error)
+            self._fail(error)
 
     def _finish(self) -> None:
         self._close()
@@ -190,12 +213,14 @@ class MeasuredRange:
 
     Attributes:
         size: the size of the key-values read so far, encoded as RangeResponse fields.
+        sent_bytes: the part of `size` that the second pass has sent.
         fields: the encoded fields, kept only while the response is buffered in memory.
     """
 
     def __init__(self, reader: RangeReader) -> None:
         self.reader = reader
         self.size = 0
+        self.sent_bytes = 0
         self.fields: list[bytes] = []
 
     @property
@@ -215,7 +240,9 @@ class LargeResponse(PagedRead):
         make_parts: called with the measured ranges; returns the rest of the message as ordered parts.
         bytes_max: a larger response is read twice instead of buffered, if the transport can stream it.
         on_read: see PagedRead; the ranges count as read once they have been measured.
-        may_wait, size: see PagedRead.
+        applied: for a Txn that has written, a sentence that says so. Every error begins with it, and the read
+            does not wait (see PagedRead).
+        size: see PagedRead.
     """
 
     def __init__(
@@ -228,11 +255,13 @@ class LargeResponse(PagedRead):
         bytes_max: int,
         on_read: Callable[[bool], None] | None = None,
         *,
-        may_wait: bool = True,
+        applied: str = "",
         size: int = 0,
     ) -> None:
         readers = [one.reader for one in ranges]
-        super().__init__(member, call, readers, on_read, may_wait=may_wait, size=size)
+        super().__init__(member, call, readers, on_read, may_wait=not applied, size=size)
+        self._applied = applied
+        self._is_sending = False
         self._head = head
         self._make_parts = make_parts
         self._bytes_max = bytes_max if call.client.may_buffer else 0
@@ -254,6 +283,28 @@ class LargeResponse(PagedRead):
     def _close(self) -> None:
         super()._close()
         self._free_memory()
+
+    def _fail(self, error: Exception) -> None:
+        self._close()
+        status = self._status_of(error)
+        if self._is_sending and not self._is_buffered_whole:
+            rest = [part if isinstance(part, bytes) else part.size - part.sent_bytes for part in self._parts]
+            fail_long_reply(self._call, rest, status)
+        else:
+            self._call.fail(status)
+
+    def _status_of(self, error: Exception) -> RpcError:
+        status = to_rpc_error(self._client.shared.guard.explain(error))
+        is_compacted = isinstance(error, Compacted)
+        if self._applied:
+            reason = _COMPACTED_MEANWHILE if is_compacted else status.message.removeprefix("etcdserver: ")
+            # The cause's code could make a client repeat the Txn, or take it for rejected.
+            code = Code.DATA_LOSS if status.code is Code.DATA_LOSS else Code.UNKNOWN
+            return RpcError(code, f"etcdserver: {self._applied}, but the response is incomplete: {reason}")
+        if is_compacted and not any(one.reader.names_revision for one in self._measured):
+            # etcd's text, which clients compare, speaks of a revision that the request has required.
+            return RpcError(status.code, f"etcdserver: the response is incomplete: {_COMPACTED_MEANWHILE}")
+        return status
 
     def _free_memory(self) -> None:
         """Stop buffering the response and release its memory."""
@@ -317,7 +368,8 @@ class LargeResponse(PagedRead):
         self._call.reply_parts(self._head, encoded.parts, encoded.size)
 
     def _start_long_reply(self, size: int) -> None:
-        """Send the message length. After this, the RPC can only be completed or reset."""
+        """Send the message length. After this, only `fail_long_reply` can fail the RPC."""
+        self._is_sending = True
         self._call.start_long_reply(size)
         if not self._may_wait:
             self._client.note_reply(size)
@@ -335,7 +387,9 @@ class LargeResponse(PagedRead):
                 self._call.continue_long_reply([part])
                 parts.popleft()
                 continue
-            self._call.continue_long_reply(encode_kvs(self._read_chunk(part.reader)))
+            chunk = encode_kvs(self._read_chunk(part.reader))
+            part.sent_bytes += total_size(chunk)
+            self._call.continue_long_reply(chunk)
             if part.reader.at_end:
                 part.reader.close()
                 parts.popleft()
@@ -360,10 +414,10 @@ def send_txn_response(
     call: Call,
     response: TxnResponse | LargeTxnResponse,
     *,
-    may_wait: bool = True,
+    applied: str = "",
     size: int = 0,
 ) -> None:
-    """Respond to a Txn, after reading the rest of its ranges. See `PagedRead` for the last arguments."""
+    """Respond to a Txn, after reading the rest of its ranges. See `LargeResponse` for the last arguments."""
     if not isinstance(response, LargeTxnResponse):
         call.reply(encoded_header + response.SerializeToString())
         return
@@ -376,7 +430,7 @@ def send_txn_response(
         return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
     ranges, bytes_max = response.ranges, TXN_RESPONSE_BYTES_MAX
-    LargeResponse(member, call, encoded_header, ranges, make_parts, bytes_max, may_wait=may_wait, size=size)
+    LargeResponse(member, call, encoded_header, ranges, make_parts, bytes_max, applied=applied, size=size)
 
 
 def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]]) -> tuple[list[Part], int]:
