@@ -499,13 +499,22 @@ async def test_streams_have_a_narrow_window_while_their_connection_has_a_backlog
 
 
 @run_async
-async def test_request_that_holds_scarce_memory_has_to_arrive(tmp_path):
-    async with small_port(tmp_path, request_bytes_total_max=4 * MIB) as scene:
-        peer = await open_peer(scene.url)
+async def test_request_that_holds_scarce_memory_has_to_arrive_if_another_client_waits(tmp_path):
+    def announce_large_put(peer):
         stream_id = peer.open_stream(PUT)
         peer.write(wire.body(stream_id, b"\0" + (3 * MIB // 2).to_bytes(4, "big")))
-        await wait_until(lambda: scene.shared.receiving_bytes)
+        return stream_id
+
+    async with small_port(tmp_path, request_bytes_total_max=4 * MIB) as scene:
+        peer, other = await open_peer(scene.url), await open_peer(scene.url)
+        stream_id = announce_large_put(peer)
+        announce_large_put(peer)
+        await wait_until(lambda: scene.shared.waiting_calls(Need.REQUEST) == 1)
         pass_time(scene, 0, STALL_S + 1)
+        assert not scene.log.find(Reason.SLOW_REQUEST.value), "a client on a slow link delays only itself"
+        announce_large_put(other)
+        await wait_until(lambda: scene.shared.waiting_calls(Need.REQUEST) == 2)
+        pass_time(scene, STALL_S + 2)
         assert (await peer.response(stream_id)).status == (REQUEST_TOO_SLOW.code, REQUEST_TOO_SLOW.message)
         assert scene.log.find(Reason.SLOW_REQUEST.value)
 

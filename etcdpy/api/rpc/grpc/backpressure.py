@@ -478,10 +478,13 @@ class Backpressure:
             self.wake()
 
     def overdue_requests(self, now: float) -> list[Call]:
-        """Under memory pressure, return the RPCs whose requests arrive too slowly. Call every second."""
+        """Return the RPCs whose requests arrive too slowly while other clients wait. Call every second."""
         since = self._receiving_since
         overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
-        return overdue if self.receiving_bytes >= self.request_bytes_max // 8 else []
+        if self.receiving_bytes < self.request_bytes_max // 8:
+            return []
+        waiting = self.waiting[Need.REQUEST]
+        return [call for call in overdue if any(client is not call.client for client in waiting)]
 
     # Resuming waiting RPCs.
 
