@@ -51,6 +51,11 @@ _CHECKED_KEYS_MAX: Final = 16
 _COUNTED_ROW_BYTES: Final = 16
 _SORTED_ROW_BYTES: Final = 200
 _RETURNED_ROW_BYTES: Final = 32
+# A few large values often make up most of a list, so a small sample would miss them.
+_SAMPLE_KEYS: Final = 256
+_SAMPLE_BYTES: Final = 1 << 20
+# A prime, so that the sample is not in step with a pattern of the keys.
+_SAMPLE_DISTANCE: Final = 7919
 
 
 class RangeResult:
@@ -101,7 +106,7 @@ class RangeReader:
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
         self._scanned = 0
-        self._last_ranked: list[bytes] = []  # the entries that `_ranking` has received last
+        self._first_ranked: list[bytes] = []  # the first entries that `_ranking` has received
         self._selected = 0
         self._is_selected = False
         self._is_counted = False
@@ -207,7 +212,7 @@ class RangeReader:
         return kvs
 
     def estimate_size(self, kvs: list[bytes]) -> int:
-        """Estimate the bytes of the result from a few values. Rows to count or sort add their equivalent.
+        """Estimate the bytes of the result from a sample. Rows to count or sort add their equivalent.
 
         Args:
             kvs: the key-values that `read` has returned so far.
@@ -222,7 +227,7 @@ class RangeReader:
 
     def _estimate_rest(self, returned: int) -> int:
         keys, scan, counter = self._scanned or len(self._entries), self._scan, self._counter
-        entries = self._entries or self._last_ranked
+        entries = self._entries or self._first_ranked
         position = None if scan is None else scan.position
         if position is not None and keys < STEP_ROWS_MAX // 2:
             ahead = IndexScan(self._store.backend, self._before, position, self._end, False, STEP_ROWS_MAX)
@@ -241,9 +246,9 @@ class RangeReader:
         if self._limit:
             keys = min(keys, self._limit)
         key_bytes = _RETURNED_ROW_BYTES + len(self._start)
-        sample = [] if self._keys_only else _sample(entries)
-        if sample:
-            values = self._values.read_many(sample)
+        if entries and not self._keys_only:
+            sample = _sample(entries, _DIRECT_RECORDS_MAX if self._store.backend.is_cold else _SAMPLE_KEYS)
+            values = self._values.read_many(sample, _SAMPLE_BYTES)
             key_bytes = _RETURNED_ROW_BYTES + sum(map(len, values)) // len(values)
         return size + max(keys - returned, 0) * key_bytes
 
@@ -339,7 +344,7 @@ class RangeReader:
             del keys[max(limit - scanned, 0) :]
             del entries[max(limit - scanned, 0) :]
         if self._ranking is not None:
-            self._last_ranked = _sample(entries) or self._last_ranked
+            self._first_ranked = self._first_ranked or entries[:_SAMPLE_KEYS]
             self._ranking.add(keys, entries)
         else:
             self._keys += keys
@@ -399,6 +404,6 @@ class RangeReader:
         del self._entries[:number]
 
 
-def _sample(entries: list[bytes]) -> list[bytes]:
-    """Return a few entries, evenly spaced from the last one to the first."""
-    return entries[:: -(len(entries) // _DIRECT_RECORDS_MAX + 1)]
+def _sample(entries: list[bytes], count: int) -> list[bytes]:
+    """Return at most `count` entries from all parts of a list."""
+    return [entries[number * _SAMPLE_DISTANCE % len(entries)] for number in range(min(count, len(entries)))]

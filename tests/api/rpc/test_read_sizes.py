@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from etcdpy.api.rpc.grpc.backpressure import CROWDED_CALLS, READ_BYTES, Backpressure, Client, Need
+from etcdpy.api.rpc.grpc.backpressure import CROWDED_STEPS, READ_BYTES, Backpressure, Client, Need
 from etcdpy.api.rpc.grpc.size_classes import class_of
 from etcdpy.api.rpc.services.read_sizes import estimate_range
 from etcdpy.proto import rpc_pb2 as pb
@@ -84,6 +84,10 @@ async def test_modest_reads_pass_while_lists_of_other_connections_fill_the_memor
             assert (await asyncio.wait_for(peer.call(method, request.SerializeToString()), 10)).status == OK
         gateway = await HttpPeer.connect(scene.url)
         assert (await gateway.request("/v3/kv/range", json.dumps({"key": b64(b"value")}))).status == 200
+        txn = {
+            "success": [{"request_range": {"key": b64(key), "range_end": b64(b"w")}} for key in (b"s", b"v")]
+        }
+        assert (await asyncio.wait_for(gateway.request("/v3/kv/txn", json.dumps(txn)), 10)).status == 200
         assert scene.shared.waiting_calls(Need.READ) == 19
         others.reserve(-others.reserved_bytes)
 
@@ -142,12 +146,13 @@ def test_size_classes_take_turns_for_steps(user):
     assert steps[:5] == ["large", "smaller", "large", "smaller", "large"]
 
 
-def test_reads_queue_by_size_while_many_calls_wait_for_their_first_step():
+@pytest.mark.parametrize("have_begun", [False, True])
+def test_reads_queue_by_size_while_many_calls_wait_for_cpu_time(have_begun):
     queues = Queues()
     client = Client(queues.shared, "client")
-    for _ in range(CROWDED_CALLS):
+    for _ in range(CROWDED_STEPS):
         assert client.admits(Need.READ, READ_BYTES)
-        queues.scheduler.add(list)
+        queues.scheduler.add(list, client if have_begun else None)
     assert not client.admits(Need.READ, READ_BYTES)
 
 
@@ -156,7 +161,7 @@ def test_reads_queue_by_size_while_many_calls_wait_for_their_first_step():
     [
         ({}, 3_000_000),
         ({"limit": 200}, 200_000),
-        ({"limit": 10}, 10_000),
+        ({"limit": 10}, 300),
         ({"count_only": True}, 0),
         ({"sort_order": "DESCEND", "sort_target": "MOD"}, 3_000_000),
     ],
@@ -164,7 +169,7 @@ def test_reads_queue_by_size_while_many_calls_wait_for_their_first_step():
 def test_estimate_is_within_one_size_class(fields, size):
     member = FakeMember()
     for number in range(3000):
-        member.write(b"k%04d" % number, bytes(1000))
+        member.write(b"k%04d" % number, bytes(50_000 if number % 50 == 49 else 10))
     store = member.state.store
     estimate = estimate_range(store, pb.RangeRequest(key=b"k", range_end=b"l", **fields))
     assert abs(class_of(estimate) - class_of(size)) <= 1

@@ -14,8 +14,8 @@ The thresholds, as fractions of the response memory budget, are:
     below 3/4   small responses, writes and further chunks of responses in progress are admitted
     above 1     reached only by responses that cannot be delayed; see `Port.enforce_response_limit`
 
-Reads and messages wait in one queue for each size class (`rpc.grpc.size_classes`). A class's spare slots
-admit a few reads beyond the limits of a connection, and beyond these thresholds.
+Reads, sorts and messages wait in one queue for each size class (`rpc.grpc.size_classes`). A class's spare
+slots admit a few reads beyond the limits of a connection, and beyond these thresholds.
 
 A client may read its responses in any order without causing a deadlock. If a connection could send data but
 all of its queued streams are blocked, one more read is admitted and fetched from the store in small chunks.
@@ -32,7 +32,7 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.api.rpc.grpc.size_classes import ReadSteps, SpareSlots, class_of
 from etcdpy.net.http2 import QueueMemory
 from etcdpy.server.damage_guard import Guard
-from etcdpy.server.scheduler import CALLS, Lane, Scheduler, Work
+from etcdpy.server.scheduler import CALLS, LONG_CALLS, Lane, Scheduler, Work
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -50,9 +50,9 @@ READ_BYTES: Final = 1 << 20
 BACKLOG_BYTES_MAX: Final = 16 << 20
 # Maximum number of large reads that run concurrently on one connection.
 RUNNING_READS_MAX: Final = 16
-# With this many RPCs waiting for their first step, reads queue by size, even if there is memory for all. The
-# first step of a large read takes milliseconds, and the size of a read is unknown until it has begun.
-CROWDED_CALLS: Final = 64
+# With this many steps of RPCs in the scheduler, reads queue by size, even if there is memory for all.
+# Otherwise a read takes its first steps, of milliseconds each, before its size is known.
+CROWDED_STEPS: Final = 48
 # The spare slots of one size class are sized for this fraction of a connection's backlog, and of the budget.
 SPARE_BACKLOG_DIVISOR: Final = 16
 SPARE_BUDGET_DIVISOR: Final = 128
@@ -156,7 +156,7 @@ class Client(Lane):
         """Return whether an RPC may proceed now. Reads, writes and requests may not jump their queues."""
         if need in self.waiting and need is not Need.MESSAGE and need is not Need.CHUNK:
             return False
-        if need is Need.READ and self.shared.first_steps.size >= CROWDED_CALLS:
+        if need is Need.READ and self.shared.is_crowded:
             return False
         return self.has_room(need, size)
 
@@ -229,7 +229,8 @@ class Client(Lane):
         if need is Need.READ:
             self.wait_to_read(call, size, size, resume)
         else:
-            self._add_waiter(need, Waiter(call, size, class_of(size) if need is Need.MESSAGE else 0, resume))
+            is_by_size = need is Need.MESSAGE or need is Need.SORT
+            self._add_waiter(need, Waiter(call, size, class_of(size) if is_by_size else 0, resume))
 
     def wait_to_read(self, call: Call, size: int, memory: int, resume: Callable[[], None]) -> None:
         """Like `wait`, for a read of about `size` bytes that needs `memory` bytes to begin."""
@@ -386,7 +387,6 @@ class Backpressure:
         writers: the number of clients with proposals that have not been applied yet.
         reply_bytes: the expected response size for a client's first in-flight write.
         sorter: the only read that may sort many keys under memory pressure.
-        first_steps: the scheduler's queue of RPCs that have not begun.
         read_steps: schedules the later steps of reads.
         spare_slots: the reads that were admitted although memory is low.
         busiest_user: returns the user who has made most of the given calls, or "" if that is unknown.
@@ -412,7 +412,8 @@ class Backpressure:
         self.reply_bytes = 0
         self.sorter: object = None
         self.receiving_bytes = 0
-        self.first_steps = next(work for work in scheduler.kinds if work.name == CALLS)
+        kinds = {work.name: work for work in scheduler.kinds}
+        self._first_steps, self._later_steps = kinds[CALLS], kinds[LONG_CALLS]
         self.read_steps = ReadSteps(scheduler)
         self.spare_slots = SpareSlots()
         self.busiest_user: Callable[[Sequence[Call]], str] = _unknown_user
@@ -441,6 +442,11 @@ class Backpressure:
     def is_short(self) -> bool:
         """Whether the server is under memory pressure: responses use a quarter of their budget or more."""
         return self.memory.used >= self.short_bytes
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether many RPCs are waiting for CPU time."""
+        return self._first_steps.size + self._later_steps.size >= CROWDED_STEPS
 
     def waiting_calls(self, need: Need) -> int:
         """Return the number of RPCs that are waiting for the given resource."""
@@ -543,7 +549,7 @@ class Backpressure:
             return False
         if need is Need.READ:
             return not self.spare_slots.has_free(size_class, limit // SPARE_BUDGET_DIVISOR)
-        return size_class > 0
+        return need is Need.MESSAGE and size_class > 0
 
     def _resume(self, need: Need, client: Client, waiter: Waiter) -> None:
         client.remove_waiter(need, waiter)

@@ -191,7 +191,7 @@ class PagedRead:
         shared = self._client.shared
         if self._is_sorting and self._may_wait and shared.is_short and shared.sorter is not self:
             if shared.sorter is not None:
-                self._wait(Need.SORT, 0, step)
+                self._wait(Need.SORT, self._size, step)
                 return
             shared.sorter = self
         try:
@@ -357,7 +357,7 @@ class LargeResponse(PagedRead):
                 raise reply_too_large(size)
             memory = self._call.memory_of_long_reply(size)
             if memory and self._may_wait and not self._client.admits(Need.MESSAGE, memory):
-                self._wait(Need.MESSAGE, memory, partial(self._start_long_reply, size))
+                self._wait(Need.READ, memory, partial(self._start_long_reply, size))
             else:
                 self._start_long_reply(size)
 
