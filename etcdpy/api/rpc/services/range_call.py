@@ -149,7 +149,7 @@ class RangeCall:
         def respond() -> None:
             client.running_reads -= 1
             client.shared.wake()
-            self._is_admitted = self._is_admitted or client.has_room(Need.MESSAGE, READ_BYTES)
+            self._is_admitted = client.has_room(Need.MESSAGE, READ_BYTES)
             if encoded is None:
                 run_read(self._call, partial(self._start_range, request, None))
             else:
