@@ -3,6 +3,7 @@
 tasks               creates the tasks, and runs them after each tick and each applied batch
 auto_compaction     decides when to compact the key history
 compaction          removes the records of compacted revisions
+compaction_holds    decides how long a compaction waits for reads
 catch_up            sends a lagging follower entries from the WAL
 cluster_version     decides the cluster version, and ends downgrades
 corruption_check    compares hashes with the other members

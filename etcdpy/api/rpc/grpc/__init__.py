@@ -8,6 +8,7 @@ message_reader     splits a request body into messages and decompresses them
 request_decoding   decodes requests, and re-encodes them in canonical form
 permissions        identifies the caller and checks reads and admin calls
 backpressure       queues RPCs under overload
+size_classes       gives reads of each size their own turn
 errors             the gRPC status and text of each exception
 call_metrics       the `grpc_server_*` metrics
 """
