@@ -6,10 +6,10 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES
+from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.proto.rpc_pb2 import Compare, RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange, nested_txns
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
-from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order
 
 if TYPE_CHECKING:
@@ -38,13 +38,13 @@ def shorten_first_step(reader: RangeReader, request: RangeRequest) -> None:
 
 
 def estimate_range(store: Store, request: RangeRequest) -> int:
-    """Return the size of a range that has not been opened, or 0 if its revision cannot be read."""
+    """Return the size of a range that has not been opened, or 0 if it cannot be read."""
     ranges_before = store.metrics.ranges
     try:
         with closing(store.open_range(request)) as reader:
             shorten_first_step(reader, request)
             return reader.estimate_size([])
-    except MvccError:
+    except FAULTS:
         return 0
     finally:
         store.metrics.ranges = ranges_before
