@@ -5,8 +5,8 @@
     receive_windows         how much the peer may send
     stream_states           which frame may arrive in which state of a stream
     headers, hpack          validation and compression of headers; `request_cache` for repeated requests
-    limits                  all sizes, rates and timeouts
-    floods, keepalive       rate limits on resets and empty frames; rules for PING
+    limits                  all sizes and timeouts
+    keepalive               rules for PING
     stalls, queue_memory    peers that do not read; the memory of unread responses
 
 There is one `Engine` per connection. The caller owns the transport and the clock::
@@ -16,7 +16,7 @@ There is one `Engine` per connection. The caller owns the transport and the cloc
 
     def data_received(data):  # chunks of any size, the preface included
         engine.receive_data(data, loop.time())  # calls the handler; never raises for errors of the peer
-        flush()  # with `frames_max`: call it again later, with b"", while `engine.has_more`
+        flush()  # while `engine.has_more`, call it again with b""; wait first if `engine.is_flooded`
 
     def flush():  # after receive_data, after tick, after responses sent from elsewhere
         transport.write(engine.sender.data_to_send())  # at most about Limits.write_bytes of DATA
@@ -29,6 +29,7 @@ There is one `Engine` per connection. The caller owns the transport and the cloc
     resume_writing  -> engine.sender.resume_writing(), flush()
     connection_lost -> engine.connection_lost()
     every second    -> engine.tick(loop.time()), flush()
+    not reading     -> engine.excuse_pause(seconds), before the next `tick` or `receive_data`
 
 The engine reports events to a `Handler`. The application responds through `engine.sender` (a `Sender`),
 and applies backpressure through `engine.windows` (`ReceiveWindows`). WINDOW_UPDATE is queued before the

@@ -15,13 +15,12 @@ from typing import Final, NoReturn
 
 from etcdpy.net.http2 import frames
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode, StreamFault
-from etcdpy.net.http2.floods import FloodGuard
 from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, STREAM_ID_MAX, WINDOW_MAX, WINDOW_UPDATE
 from etcdpy.net.http2.handler import BoundHandler, Handler, ignore
 from etcdpy.net.http2.header_block import HeaderBlock
 from etcdpy.net.http2.headers import Field, RequestHeaders, build_request, build_trailers
 from etcdpy.net.http2.hpack import Decoder
-from etcdpy.net.http2.keepalive import Keepalive
+from etcdpy.net.http2.keepalive import Keepalive, PingPolicy
 from etcdpy.net.http2.limits import Limits
 from etcdpy.net.http2.queue_memory import QueueMemory
 from etcdpy.net.http2.receive_windows import ReceiveWindows
@@ -37,6 +36,8 @@ _SHUTDOWN_PING: Final = b"\0drain\0\0"
 _KEEPALIVE_PING: Final = b"\0alive\0\0"
 
 FRAMES_UNLIMITED: Final = 1 << 31
+# A SETTINGS frame counts as one more wasted frame for this many bytes or open streams, since it visits each.
+_SETTINGS_COST_STEP: Final = 64
 
 _FrameMethod = Callable[[int, int, bytes, int, int], None]
 
@@ -63,11 +64,17 @@ class Engine:
         """The error that ended the connection, or None if it is open or was ended by `close`."""
         self.has_more = False
         """Whether `receive_data` stopped at a limit. If so, call it again, passing b"" if nothing is new."""
+        self.is_flooded = False
+        """Whether it stopped at `Limits.wasted_frames_max`. The caller should then slow down."""
+        self.has_refused_streams = False
+        """Whether the peer has exceeded `Limits.streams_max` since the caller last cleared this."""
         self.is_draining = False
         """Whether a graceful shutdown has sent its second GOAWAY, so that new streams are refused."""
         self._unparsed = b""
         self._next_frame_start = 0
         """Offset of the next frame in the input. A frame handler may advance it to consume more frames."""
+        self._queued_bytes_max = 0
+        """Parsing stops once the sender has queued more than this. `stop_parsing` makes it negative."""
         self._preface_left = frames.PREFACE
         self._usual_table = self._build_table()
         self._table = self._table_with_only(
@@ -84,12 +91,15 @@ class Engine:
         self._last_stream_id = 0
         self._streams_max = limits.streams_max
         # Flood protection and timeouts.
-        self._floods = FloodGuard(limits, now)
+        self._wasted_frames = 0
+        self._pings = PingPolicy(limits)
         self._keepalive = Keepalive(limits)
-        self._settings_deadline = now + limits.settings_ack_seconds
+        self._are_settings_acknowledged = False
+        self._control_deadline = inf
         self._preface_deadline = now + limits.preface_seconds
         self._shutdown_deadline = inf
         self._stalls = StallCheck(limits, now)
+        self._paused_seconds = 0.0
         self._send_preface()
 
     def _build_table(self) -> tuple[_FrameMethod, ...]:
@@ -145,6 +155,11 @@ class Engine:
         return self._stalls.has_ended_connection
 
     @property
+    def is_congested(self) -> bool:
+        """Whether the peer must read its control frames before `receive_data` may be called again."""
+        return self.sender.control_bytes > self._limits.control_bytes_max and self.sender.is_paused
+
+    @property
     def drained(self) -> bool:
         """Whether a graceful shutdown is complete, so that the transport can be closed."""
         return self.is_draining and not self._streams and not self.sender.output
@@ -185,7 +200,8 @@ class Engine:
         `response_bytes_max` bytes. The remaining input is then buffered and `has_more` is set. A request
         handled on the fast path counts as one frame.
         """
-        self.has_more = False
+        if self.has_more:
+            self._resume_parsing()
         if self.closed:
             return
         self.received_at = now
@@ -195,12 +211,34 @@ class Engine:
         try:
             if self._preface_left:
                 data = self._take_preface(data)
-            end = self._parse(data, frames_max, self.sender.queued_bytes + response_bytes_max)
+            self._queued_bytes_max = self.sender.queued_bytes + response_bytes_max
+            end = self._parse(data, frames_max)
             self._unparsed = data[end:]
-            if self.sender.control_bytes > self._limits.control_bytes_max and self.sender.is_paused:
-                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many unread control frames")
+            if self.sender.is_paused and self.is_congested:
+                self.has_more = True
+                self._control_deadline = now + self._limits.control_seconds
         except ConnectionFault as fault:
             self._fail(fault)
+
+    def stop_parsing(self) -> None:
+        """Make the running `receive_data` return after the current frame, with `has_more` set."""
+        self._queued_bytes_max = -1
+
+    def _resume_parsing(self) -> None:
+        self.has_more = self.is_flooded = False
+        self._control_deadline = inf
+        if self._pings.is_violated:
+            self._fail(ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings"))
+
+    def excuse_pause(self, seconds: float) -> None:
+        """Exclude from all timeouts a time in which the caller did not read, or did not run at all."""
+        self._paused_seconds += seconds
+        self._preface_deadline += seconds
+        self._control_deadline += seconds
+        if self._block is not None:
+            self._block.deadline += seconds
+        self._keepalive.excuse_pause(seconds)
+        self._pings.excuse_pause(seconds)
 
     def tick(self, now: float, unread_seconds: float = inf) -> int:
         """Enforce timeouts. Call this about once per second, followed by `data_to_send`.
@@ -213,14 +251,15 @@ class Engine:
         """
         if self.closed:
             return 0
+        running_time = now - self._paused_seconds
         try:
             self._check_deadlines(now)
-            self._check_progress(now, unread_seconds)
+            self._check_progress(running_time, unread_seconds)
         except ConnectionFault as fault:
             self._fail(fault)
         if unread_seconds == inf or not self.sender.queued_bytes:
             return 0
-        unread = self._stalls.unread_streams(self._streams, now, unread_seconds)
+        unread = self._stalls.unread_streams(self._streams, running_time, unread_seconds)
         for stream_id in unread:
             self.sender.write_control(frames.encode_rst_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM))
             self.sender.drop_stream(stream_id, StreamState.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
@@ -229,13 +268,14 @@ class Engine:
     # Timeouts.
 
     def _check_deadlines(self, now: float) -> None:
-        if self._block is not None:
+        if self.is_congested and self.has_more:
+            if now >= self._control_deadline:
+                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many unread control frames")
+        elif self._block is not None:
             if now >= self._block.deadline:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block was not finished in time")
         elif self._table is not self._usual_table and now >= self._preface_deadline:
             raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "preface was not received in time")
-        if now >= self._settings_deadline:
-            raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "our SETTINGS were not acknowledged in time")
         if now >= self._shutdown_deadline:
             self._start_draining()
         if self._keepalive.has_timed_out(now, self.received_at):
@@ -276,11 +316,19 @@ class Engine:
         self.sender.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full
         self.sender.drop_all_streams(code)
 
-    def _fail_stream(self, stream_id: int, code: ErrorCode, reason: str) -> None:
-        """Reset a stream after a protocol error by the peer. Too many such errors close the connection."""
-        self._floods.count_stream_error(self.received_at, reason)
+    def _fail_stream(self, stream_id: int, code: ErrorCode) -> None:
+        """Reset a stream after a protocol error by the peer."""
+        self._count_waste()
         self.sender.write_control(frames.encode_rst_stream(stream_id, code))
         self.sender.drop_stream(stream_id, StreamState.RESET_BY_US, code)
+
+    def _count_waste(self, frames_count: int = 1) -> None:
+        """Count work that serves no request, and stop parsing at `Limits.wasted_frames_max`."""
+        self._wasted_frames += frames_count
+        if self._wasted_frames >= self._limits.wasted_frames_max:
+            self._wasted_frames = 0
+            self.is_flooded = True
+            self.stop_parsing()
 
     # Parsing.
 
@@ -293,7 +341,7 @@ class Engine:
         self._preface_left = expected[count:]
         return data[count:]
 
-    def _parse(self, data: bytes, frames_max: int, queued_bytes_max: int) -> int:
+    def _parse(self, data: bytes, frames_max: int) -> int:
         """Process the complete frames in `data` and return the offset of the first unprocessed byte."""
         frame_bytes_max = self._limits.frame_bytes_max
         size = len(data)
@@ -316,7 +364,7 @@ class Engine:
             else:
                 self._table[min(frame_type, 10)](flags, stream_id, data, start, end)
             position = self._next_frame_start
-            if self.sender.queued_bytes > queued_bytes_max:
+            if self.sender.queued_bytes > self._queued_bytes_max:
                 self.has_more = not self.closed
                 break
         else:
@@ -348,8 +396,12 @@ class Engine:
         verdict = verdict_on(frame_type, self._closed_state(stream_id) if stream is None else stream.state)
         if verdict is Verdict.ACCEPT:
             return True
-        if verdict is Verdict.STREAM_ERROR_CLOSED:
-            self._fail_stream(stream_id, ErrorCode.STREAM_CLOSED, f"frame type {frame_type} after END_STREAM")
+        if verdict is Verdict.IGNORE:
+            # Ordinary requests often end with a late RST_STREAM or WINDOW_UPDATE.
+            if frame_type in (DATA, HEADERS):
+                self._count_waste()
+        elif verdict is Verdict.STREAM_ERROR_CLOSED:
+            self._fail_stream(stream_id, ErrorCode.STREAM_CLOSED)
         elif verdict is Verdict.CONNECTION_ERROR_CLOSED:
             raise ConnectionFault(
                 ErrorCode.STREAM_CLOSED, f"frame type {frame_type} on closed stream {stream_id}"
@@ -403,14 +455,14 @@ class Engine:
             stream.state = _HALF_CLOSED_REMOTE
             self._handler.on_data(stream_id, data[start:end], True)
         elif start == end:
-            self._floods.count_empty_frame(self.received_at)
+            self._count_waste()
         else:
             self._handler.on_data(stream_id, data[start:end], False)
 
     def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
         """Return False if the stream's receive window is exceeded. Otherwise replenish it if needed."""
         if stream.received_bytes > self.windows.stream_window:
-            self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
+            self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR)
             return False
         if not stream.is_paused and not ended:
             self.windows.return_stream_window(stream_id, stream)
@@ -424,7 +476,7 @@ class Engine:
         assert stream.content_bytes_left is not None, stream_id
         stream.content_bytes_left -= length
         if stream.content_bytes_left < 0 or (ended and stream.content_bytes_left):
-            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length does not match the body")
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR)
             return False
         return True
 
@@ -515,7 +567,7 @@ class Engine:
         self.windows.received_bytes += length
         if self.windows.received_bytes >= self.windows.connection_window_step:
             self.windows.return_connection_window()
-        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None, self.received_at)
+        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None)
         self._handler.on_request(stream_id, headers, data[body_start:body_end])
         return True
 
@@ -542,23 +594,23 @@ class Engine:
         if len(self._streams) >= self._streams_max:
             self._refuse(stream_id)
         elif ended and content_bytes:
-            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length without content")
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR)
         else:
             state = _HALF_CLOSED_REMOTE if ended else _OPEN
             window = self.sender.peer_window_initial
-            self._streams[stream_id] = Stream(state, window, content_bytes, self.received_at)
+            self._streams[stream_id] = Stream(state, window, content_bytes)
             self._handler.on_headers(stream_id, headers, bool(ended))
 
     def _decode_request(self, stream_id: int, block: bytes) -> RequestHeaders | None:
         """Decode a block that is not in the cache. Reset the stream and return None if it is malformed."""
         fields = self._cache.decoder.decode(block)
         if fields is None:
-            self._fail_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "header list too large")
+            self._refuse_large_headers(stream_id)
             return None
         try:
             headers = build_request(fields)
         except StreamFault as fault:
-            self._fail_stream(stream_id, fault.code, fault.reason)
+            self._fail_stream(stream_id, fault.code)
             return None
         self._cache.add(block, fields, headers)
         return headers
@@ -572,39 +624,45 @@ class Engine:
             return
         assert stream is not None, stream_id
         if fields is None:
-            self._fail_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "trailers too large")
+            self._refuse_large_headers(stream_id)
             return
         try:
             trailers = build_trailers(fields)
         except StreamFault as fault:
-            self._fail_stream(stream_id, fault.code, fault.reason)
+            self._fail_stream(stream_id, fault.code)
             return
         if not ended:
-            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers must end the stream")
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR)
         elif stream.content_bytes_left is None or self._count_content(stream_id, stream, 0, 1):
             stream.state = _HALF_CLOSED_REMOTE
             self._handler.on_trailers(stream_id, trailers)
+
+    def _refuse_large_headers(self, stream_id: int) -> None:
+        """Reset a stream whose header list is too large. Decoding it took as long as many other frames."""
+        self._count_waste(self._limits.wasted_frames_max)
+        self._fail_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
 
     def _refuse(self, stream_id: int) -> None:
         """Refuse a new stream. The peer may retry the request elsewhere (section 8.7)."""
         if self.is_draining:
             # No RST_STREAM is needed: the peer has received our GOAWAY.
             self.sender.history.add(stream_id, StreamState.RESET_BY_US)
-            self._floods.count_empty_frame(self.received_at)
+            self._count_waste()
         else:
-            self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many concurrent streams")
+            self.has_refused_streams = True
+            self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM)
 
     # Handlers for the remaining frame types.
 
     def _on_priority(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Validate and rate-limit a PRIORITY frame, but ignore its content, as RFC 9113 recommends."""
+        """Validate a PRIORITY frame, but ignore its content, as RFC 9113 recommends."""
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
-        self._floods.count_empty_frame(self.received_at)
+        self._count_waste()
         if end - start != 5:
             if stream_id not in self._streams:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
-            self._fail_stream(stream_id, ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
+            self._fail_stream(stream_id, ErrorCode.FRAME_SIZE_ERROR)
 
     def _on_rst_stream(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle RST_STREAM (section 6.4)."""
@@ -614,8 +672,8 @@ class Engine:
         if stream is None:
             self._accepts(RST_STREAM, stream_id, None)
             return
-        if stream.is_reset_wasteful(self.received_at):
-            self._floods.count_peer_reset(self.received_at)
+        if stream.is_reset_wasteful():
+            self._count_waste()
         self.sender.drop_stream(stream_id, StreamState.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
 
     def _on_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
@@ -625,22 +683,22 @@ class Engine:
         if flags & frames.FLAG_ACK:
             if start != end:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgement with a payload")
-            if self._settings_deadline != inf:
-                self._settings_deadline = inf
+            if not self._are_settings_acknowledged:
+                self._are_settings_acknowledged = True
                 self._cache.decoder.settings_acknowledged()
             else:
-                self._floods.count_empty_frame(self.received_at)
+                self._count_waste()
             return
         if (end - start) % 6:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid size")
-        self._floods.count_settings(self.received_at)
+        self._count_waste(1 + (end - start + len(self._streams)) // _SETTINGS_COST_STEP)
         self.sender.apply_settings(data[start:end])
 
     def _on_push_promise(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> NoReturn:
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "clients cannot push")
 
     def _on_ping(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Handle PING (section 6.7). A PING is acknowledged even if it exceeds the rate limit."""
+        """Handle PING (section 6.7). A PING is acknowledged even if it comes too early."""
         if stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PING on a stream")
         if end - start != 8:
@@ -650,11 +708,16 @@ class Engine:
             if payload == _SHUTDOWN_PING and self._shutdown_deadline != inf:
                 self._start_draining()
             elif payload != _KEEPALIVE_PING:
-                self._floods.count_empty_frame(self.received_at)
+                self._count_waste()
             return
         self.sender.write_control(frames.encode_ping(payload, ack=True))
         has_sent, self.sender.has_sent_since_ping = self.sender.has_sent_since_ping, False
-        self._floods.count_ping(self.received_at, has_sent=has_sent, has_streams=bool(self._streams))
+        self._pings.count(self.received_at, has_sent=has_sent, has_streams=bool(self._streams))
+        if not has_sent:
+            self._count_waste()
+            if self._pings.is_violated:
+                # The next `receive_data` closes the connection, unless the caller first excuses a pause.
+                self.stop_parsing()
 
     def _on_goaway(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Validate a GOAWAY (section 6.8). It has no effect, because a server never opens streams."""
@@ -662,7 +725,7 @@ class Engine:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if end - start < 8:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY has an invalid size")
-        self._floods.count_empty_frame(self.received_at)
+        self._count_waste()
 
     def _on_window_update(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle WINDOW_UPDATE by enlarging a send window (section 6.9)."""
@@ -683,12 +746,12 @@ class Engine:
             return
         stream.send_window += increment
         if not increment:
-            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR)
         elif stream.send_window > WINDOW_MAX:
-            self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
+            self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR)
         elif stream.queued_bytes:
             self.sender.mark_ready(stream_id, stream)
 
     def _on_unknown(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Ignore a frame of unknown type (section 4.1), but count it against the flood limit."""
-        self._floods.count_empty_frame(self.received_at)
+        """Ignore a frame of unknown type (section 4.1), but count it as wasted."""
+        self._count_waste()

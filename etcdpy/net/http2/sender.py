@@ -64,11 +64,6 @@ class ChunkedParts:
         return b"".join(self.parts[start : self._position])
 
 
-# If a stream is older than this when it is reset, that counts as a client timeout and not as a rapid reset.
-# `Limits.streams_max` bounds the rate of such late resets.
-RAPID_RESET_S: Final = 0.25
-
-
 class Stream:
     """A stream in state OPEN or HALF_CLOSED_REMOTE: its windows and its queued response."""
 
@@ -80,7 +75,6 @@ class Stream:
         "is_ready",
         "is_response_complete",
         "offset",
-        "opened_at",
         "queue",
         "queued_bytes",
         "read_bytes",
@@ -91,11 +85,8 @@ class Stream:
         "unread_since",
     )
 
-    def __init__(
-        self, state: StreamState, send_window: int, content_bytes_left: int | None, now: float
-    ) -> None:
+    def __init__(self, state: StreamState, send_window: int, content_bytes_left: int | None) -> None:
         self.state = state
-        self.opened_at = now
         self.send_window = send_window
         self.content_bytes_left = content_bytes_left
         """Bytes still expected according to `content-length`; None without that header."""
@@ -122,14 +113,13 @@ class Stream:
         self.is_choked = False
         """Whether the queue exceeded `Limits.writable_bytes` and `on_writable` has not been called since."""
 
-    def is_reset_wasteful(self, now: float) -> bool:
-        """Return whether a reset by the peer counts towards the rapid-reset limit.
+    def is_reset_wasteful(self) -> bool:
+        """Return whether a reset by the peer discards work.
 
-        A reset does not count if the response has started and nothing is queued, because etcd's clients reset
-        the stream after each lease renewal. A late reset does not count either, because all of a client's
-        requests may time out during overload or loss of quorum.
+        It does not if the response has started and nothing is queued. etcd's clients reset the stream like
+        that after each lease renewal.
         """
-        return (self.queued_bytes > 0 or not self.has_sent_headers) and now - self.opened_at < RAPID_RESET_S
+        return self.queued_bytes > 0 or not self.has_sent_headers
 
 
 class Sender:
@@ -315,7 +305,15 @@ class Sender:
         stream = self.streams.pop(stream_id, None)
         if stream is not None:
             self._drop_queue(stream)
+            # While the connection's window is closed, nothing else removes reset streams from `_ready`.
+            if stream.is_ready and len(self._ready) > 2 * len(self.streams):
+                self._remove_closed_from_ready()
             self._handler.on_reset(stream_id, code)
+
+    def _remove_closed_from_ready(self) -> None:
+        still_open = [stream_id for stream_id in self._ready if stream_id in self.streams]
+        self._ready.clear()
+        self._ready.extend(still_open)
 
     def drop_all_streams(self, code: ErrorCode) -> None:
         stream_ids = list(self.streams)

@@ -7,7 +7,7 @@ from etcdpy.net.http2.sender import Stream
 
 
 class StallCheck:
-    """Tracks when the peer of one connection last read something."""
+    """Tracks when the peer of one connection last read something. Its times exclude our own pauses."""
 
     __slots__ = ("_dequeued_mark", "_direct_bytes", "_limits", "_read_at", "has_ended_connection")
 
@@ -19,23 +19,24 @@ class StallCheck:
         self.has_ended_connection = False
 
     def is_stalled(self, now: float, queued: int, dequeued: int, direct: int, unread_seconds: float) -> bool:
-        """Return whether the peer has a large backlog and has read almost nothing for too long.
+        """Return whether the peer has a backlog and has read almost nothing for `unread_seconds`.
 
         Args:
             queued: the bytes currently queued.
             dequeued: the total bytes taken from the queues so far.
             direct: the total bytes sent without queueing. Any increase counts as progress.
-            unread_seconds: if finite, a shorter timeout that applies to a backlog of any size.
+            unread_seconds: the timeout. It is infinite unless memory is low.
         """
         limits, direct_before, self._direct_bytes = self._limits, self._direct_bytes, direct
         if (
-            queued < (limits.stall_bytes_min if unread_seconds == inf else 1)
+            not queued
+            or unread_seconds == inf
             or self.progress(dequeued) >= limits.stall_progress_bytes
             or direct > direct_before
         ):
             self._read_at, self._dequeued_mark = now, dequeued
             return False
-        return now >= self._read_at + min(limits.stall_seconds, unread_seconds)
+        return now >= self._read_at + unread_seconds
 
     def progress(self, dequeued: int) -> int:
         """Return the bytes that the peer has read since the stall timer was last reset."""

@@ -64,26 +64,31 @@ class StreamHistory:
 
     The history lets the engine tolerate frames that were in flight during a reset. It keeps two generations
     of at most `GENERATION_SIZE` streams each. When the younger generation is full, it replaces the older.
-    Streams that are no longer recorded count as CLOSED.
+    Any stream up to the highest forgotten one may have been reset, so its late frames are ignored too.
     """
 
     GENERATION_SIZE = 2048
 
-    __slots__ = ("_older", "_skipped", "_younger")
+    __slots__ = ("_forgotten_id", "_older", "_skipped", "_younger")
 
     def __init__(self) -> None:
         self._younger: dict[int, StreamState] = {}
         self._older: dict[int, StreamState] = {}
+        self._forgotten_id = 0
         self._skipped: list[range] = []
 
     def add(self, stream_id: int, state: StreamState) -> None:
         if len(self._younger) >= self.GENERATION_SIZE:
+            self._forgotten_id = max(self._forgotten_id, max(self._older, default=0))
             self._older = self._younger
             self._younger = {}
         self._younger[stream_id] = state
 
     def state_of(self, stream_id: int) -> StreamState:
-        return self._younger.get(stream_id) or self._older.get(stream_id) or StreamState.CLOSED
+        state = self._younger.get(stream_id) or self._older.get(stream_id)
+        if state is not None:
+            return state
+        return StreamState.RESET_BY_US if stream_id <= self._forgotten_id else StreamState.CLOSED
 
     def skip(self, stream_ids: range) -> None:
         """Record skipped stream IDs, which can never be used later (section 5.1.1)."""

@@ -36,9 +36,7 @@ LIMITS = Limits(
     stream_window_bytes=60_000,
     streams_max=12,
     writable_bytes=2_000,
-    peer_resets_burst=10**6,
-    our_resets_burst=10**6,
-    empty_frames_burst=10**6,
+    wasted_frames_max=10**6,
 )
 PATHS = ("/f.S/Unary", "/f.S/Server", "/f.S/Both", "/f.S/None", "/g.S/Both", "/", "/f.S/Ünär")
 ENCODINGS = (None, "gzip", "identity", "snappy", "")
@@ -270,7 +268,7 @@ class ProgramRunner:
         assert all(not call.closed for call in open_calls)
         assert len(self.client.deadlines) == sum(call.deadline is not None for call in open_calls)
         request_bytes = self.other_bytes + sum(call.request_bytes for call in open_calls)
-        assert layer.request_bytes == request_bytes <= BUDGET_BYTES
+        assert layer.request_bytes - layer.abandoned_bytes == request_bytes <= BUDGET_BYTES
         assert engine.open_streams <= LIMITS.streams_max
         for record in self.records:
             assert record.call.closed == (record.call not in open_calls)
@@ -297,7 +295,7 @@ class ProgramRunner:
         self.client.engine.connection_lost()
         self.check()
         assert not self.client.layer.calls
-        assert (len(self.client.deadlines), self.client.layer.request_bytes) == (0, self.other_bytes)
+        assert not len(self.client.deadlines)
         assert all(record.call.closed for record in self.records)
 
 

@@ -144,7 +144,7 @@ class MemoryClient:
 
     def send(self, *pieces: bytes) -> None:
         for piece in pieces:
-            self.engine.receive_data(piece, self.clock.time())
+            wire.feed(self.engine, piece, self.clock.time())
         self.flush()
 
     def open(

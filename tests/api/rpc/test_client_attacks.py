@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from etcdpy.api.rpc.grpc.backpressure import STALL_S
+from etcdpy.api.rpc.grpc.request_headers import CALL_BYTES
 from etcdpy.api.rpc.port.connection import WRITE_BUFFER_BYTES, Connection
 from etcdpy.api.rpc.port.port import PortLimits
 from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX
@@ -159,35 +161,30 @@ async def test_connections_above_the_limit_are_refused(tmp_path: Path) -> None:
 
 
 @on_both_loops
-async def test_rapid_reset_closes_the_connection(tmp_path: Path) -> None:
+async def test_reset_calls_count_against_the_limit_of_streams_until_their_work_ends(tmp_path: Path) -> None:
     member = port_member()
     member.delays_responses = True
-    async with client_port(tmp_path, member=member, limits=limits()) as listeners:
+    async with client_port(tmp_path, member=member, limits=limits(), max_concurrent_streams=20) as listeners:
         (url,) = listeners.urls
-        set_http2_limits(listeners, peer_resets_burst=100, peer_resets_per_second=0.0)
         peer = await open_peer(url)
-        body = wire.body(0, pack_message(b""), end=True)
-        for number in range(200):
-            stream_id = 2 * number + 1
-            peer.write(MemoryClient.headers_frame(stream_id, [], "/etcdserverpb.Lease/LeaseRevoke"))
-            peer.write(body[:5] + stream_id.to_bytes(4, "big") + body[9:] + wire.reset(stream_id))
-        assert await peer.until_goaway() == (
-            ErrorCode.ENHANCE_YOUR_CALM,
-            b"too many stream resets",
-        )
-        await wait_until(lambda: not listeners.port.connections)
-        assert len(member.delayed) <= 101
-        member.release()
-        member.delays_responses = False
+        for _ in range(200):
+            peer.write(wire.reset(peer.send_request("/etcdserverpb.Lease/LeaseRevoke")))
+        last = peer.send_request(STATUS)
+        await wait_until(lambda: member.delayed)
         assert await is_serving(url)
+        assert len(member.delayed) < 200
+        assert listeners.port.request_bytes >= len(member.delayed) * CALL_BYTES
+        member.delays_responses = False
+        member.release()
+        assert (await peer.response(last)).status == (0, "")
+        await wait_until(lambda: not listeners.port.request_bytes)
 
 
 @on_both_loops
 async def test_streams_above_the_limit_are_refused_and_streams_need_little_memory(tmp_path: Path) -> None:
-    async with client_port(tmp_path, limits=limits()) as listeners:
+    streams_max, extra = 12_000, 300
+    async with client_port(tmp_path, limits=limits(), max_concurrent_streams=streams_max) as listeners:
         (url,) = listeners.urls
-        streams_max = listeners.port.http2_limits.streams_max
-        extra = listeners.port.http2_limits.our_resets_burst // 2
         peer = await open_peer(url)
         gc.collect()
         tracemalloc.start()
@@ -206,6 +203,7 @@ async def test_streams_above_the_limit_are_refused_and_streams_need_little_memor
         peer.abort()
         await wait_until(lambda: not listeners.port.connections)
         assert (connection.open_streams, connection.open_calls) == (0, 0)
+        await wait_until(lambda: not listeners.port.request_bytes)
 
 
 # Clients that do not read.
@@ -242,7 +240,6 @@ async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None
     async with client_port(tmp_path, member=member, limits=bounds, has_timers=False) as listeners:
         (url,) = listeners.urls
         backlog = listeners.port.backpressure.backlog_bytes_max
-        set_http2_limits(listeners, stall_seconds=5.0)
         raw, loop = await connect_with_small_buffer(url)
         with raw:
             greeting = PREFACE + wire.settings((4, 2**31 - 1)) + wire.window_update(0, 2**31 - 65_536)
@@ -254,14 +251,15 @@ async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None
             (connection,) = connections(listeners)
             assert connection.queued_bytes <= backlog + 2 * MIB
             assert await is_serving(url)
-            # The connection is closed after a while. Data that is not read even then is dropped.
+            # While memory is low, the connection is closed after a while, and its data is dropped.
+            listeners.port.backpressure.short_bytes = MIB
             now = listeners.port.loop.time()
             listeners.port.tick(now + 1)
-            listeners.port.tick(now + 5)
+            listeners.port.tick(now + STALL_S)
             assert connection.queued_bytes > 0
-            listeners.port.tick(now + 7)
+            listeners.port.tick(now + STALL_S + 2)
             assert connection.queued_bytes == 0
-            seconds = 7 + listeners.port.limits.closing_seconds
+            seconds = STALL_S + 2 + listeners.port.limits.closing_seconds
             await advance_until(lambda: not listeners.port.connections, seconds, listeners)
 
 
@@ -273,7 +271,6 @@ async def test_client_with_a_zero_window_is_limited_and_closed(tmp_path: Path) -
     bounds = limits(response_bytes_total_max=32 * MIB)
     async with client_port(tmp_path, member=member, limits=bounds) as listeners:
         (url,) = listeners.urls
-        set_http2_limits(listeners, stall_seconds=5.0)
         peer = await open_peer(url, window=0)
         for number in range(50):
             peer.send_request(RANGE, pb.RangeRequest(key=b"%d" % number).SerializeToString())
@@ -281,7 +278,7 @@ async def test_client_with_a_zero_window_is_limited_and_closed(tmp_path: Path) -
         assert await is_serving(url)
         assert listeners.port.response_bytes <= 10 * MIB
         await advance(1.0, listeners)
-        await advance(7.0, listeners)
+        await advance(STALL_S + 2, listeners)
         code, text = await peer.until_goaway()
         assert code == ErrorCode.ENHANCE_YOUR_CALM
         assert text.endswith(b"were read")
@@ -292,7 +289,7 @@ async def test_client_with_a_zero_window_is_limited_and_closed(tmp_path: Path) -
 async def test_tiny_window_updates_do_not_count_as_progress(tmp_path: Path) -> None:
     member = member_with_blob(2 * MIB)
     async with client_port(tmp_path, member=member, limits=limits(), has_timers=False) as listeners:
-        set_http2_limits(listeners, stall_seconds=5.0)
+        listeners.port.backpressure.short_bytes = MIB
         base = listeners.port.loop.time()
         peer = await open_peer(listeners.urls[0], window=0)
         peer.write(blob_request(1))
@@ -303,7 +300,7 @@ async def test_tiny_window_updates_do_not_count_as_progress(tmp_path: Path) -> N
             peer.write(wire.window_update(1, 1))
             await wait_until(lambda before=before: queued(listeners) < before)
             listeners.port.tick(base + second)
-        await advance(5.0, listeners)
+        await advance(STALL_S, listeners)
         assert (await peer.until_goaway())[0] == ErrorCode.ENHANCE_YOUR_CALM
 
 
@@ -372,7 +369,7 @@ async def test_closed_connection_with_unread_data_is_dropped(tmp_path: Path) -> 
             await wait_until(lambda: not listeners.port.connections)
 
 
-@pytest.mark.parametrize("flood", ["settings", "ping", "empty data", "continuation"])
+@pytest.mark.parametrize("flood", ["ping", "continuation"])
 def test_floods_close_the_connection(tmp_path: Path, flood: str) -> None:
     @on_both_loops
     async def run() -> None:
@@ -381,9 +378,7 @@ def test_floods_close_the_connection(tmp_path: Path, flood: str) -> None:
             peer = await open_peer(url)
             peer.write(MemoryClient.headers_frame(1, [], WATCH))
             frames = {
-                "settings": wire.settings((4, 65_535)),
                 "ping": wire.frame(wire.PING, 0, 0, bytes(8)),
-                "empty data": wire.body(1),
                 "continuation": wire.frame(wire.HEADERS, 0, 3, b"\x82")
                 + wire.frame(wire.CONTINUATION, 0, 3, b"\x86") * 1000,
             }
@@ -399,16 +394,24 @@ def test_floods_close_the_connection(tmp_path: Path, flood: str) -> None:
 async def test_unread_acknowledgements_are_limited(tmp_path: Path) -> None:
     """Each PING and SETTINGS is acknowledged, so acknowledgements accumulate if the client does not read."""
     async with client_port(tmp_path, limits=limits()) as listeners:
-        set_http2_limits(listeners, ping_burst=10**9, ping_strikes_max=10**9)
+        set_http2_limits(listeners, ping_strikes_max=10**9, control_bytes_max=1000, wasted_frames_max=10**9)
         raw, loop = await connect_with_small_buffer(listeners.urls[0])
         with raw:
             await loop.sock_sendall(raw, PREFACE + wire.settings() + wire.frame(wire.SETTINGS, wire.ACK))
+            await wait_until(lambda: connections(listeners))
+            (connection,) = connections(listeners)
+            connection.transport.get_extra_info("socket").setsockopt(
+                socket.SOL_SOCKET, socket.SO_SNDBUF, 4096
+            )
             pings = wire.frame(wire.PING, 0, 0, bytes(8)) * 10_000
-            bound = listeners.port.http2_limits.control_bytes_max + WRITE_BUFFER_BYTES
-            with pytest.raises((ConnectionError, TimeoutError)):
-                await asyncio.wait_for(send_repeatedly(raw, pings, 20 * bound // len(pings)), 1.0)
-        await advance(listeners.port.limits.closing_seconds + 6, listeners)
-        await wait_until(lambda: not connections(listeners))
+            sending = asyncio.create_task(send_repeatedly(raw, pings, 1000))
+            await wait_until(lambda: connection.grpc and connection.grpc.engine.is_congested)
+            assert connection.transport.get_write_buffer_size() < 2 * WRITE_BUFFER_BYTES
+            seconds = listeners.port.http2_limits.control_seconds + 10
+            await advance_until(connection.transport.is_closing, seconds, listeners)
+            await advance_until(lambda: not connections(listeners), seconds, listeners)
+            sending.cancel()
+            await asyncio.gather(sending, return_exceptions=True)
         assert await is_serving(listeners.urls[0])
 
 

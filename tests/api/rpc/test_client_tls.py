@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.port.http2_requests import REQUEST_BYTES
 from etcdpy.api.rpc.port.port import PortLimits
 from etcdpy.api.rpc.port.tls import REJECTIONS_LOGGED_PER_S, ServerTls
 from etcdpy.config.settings import Config
@@ -29,6 +30,7 @@ from tests.api.rpc.listening import (
     client_port,
     on_both_loops,
     port_member,
+    run_on,
 )
 from tests.net.http2 import wire
 from tests.support.pki import Authority, Identity
@@ -274,28 +276,85 @@ async def test_http2_requests_without_grpc_reach_the_http_handlers(
 
 
 @on_both_loops
-async def test_http_requests_over_http2_are_limited_and_cancelled(
+async def test_http_requests_over_http2_are_limited_by_their_memory_and_cancelled(
     tmp_path: Path, authority: Authority, server: Identity
 ) -> None:
     member = port_member()
     member.delays_responses = True
-    limits = PortLimits(connections_max=10, receive_bytes_max=1 << 20, http_requests_max=3)
+    size = REQUEST_BYTES + len("/health")
+    limits = PortLimits(connections_max=10, receive_bytes_max=1 << 20, request_bytes_total_max=200 * size)
     async with client_port(tmp_path, URL, member=member, limits=limits, **tls_settings(server)) as listeners:
         peer = await GrpcPeer.connect(listeners.urls[0], authority.trust(alpn=["h2"]))
         peer.send_preface()
         pairs = [(":method", "GET"), (":scheme", "https"), (":path", "/health"), (":authority", "x")]
-        for stream_id in (1, 3, 5, 7):
+        for stream_id in range(1, 403, 2):
             block = wire.encode_static(pairs)
             peer.write(wire.frame(wire.HEADERS, wire.END_HEADERS | wire.END_STREAM, stream_id, block))
-        assert (await peer.response(7)).reset == 7  # REFUSED_STREAM
+        assert (await peer.response(401)).reset == 7  # REFUSED_STREAM
         peer.write(wire.reset(1))
-        peer.next_id = 9
-        await wait_until(lambda: len(member.delayed) >= 3)
+        peer.next_id = 403
+        await wait_until(lambda: len(member.delayed) >= 199)
         member.release()
         assert (await peer.response(3)).headers[":status"] == "200"
-        assert (await peer.response(5)).headers[":status"] == "200"
+        assert (await peer.response(399)).headers[":status"] == "200"
         member.delays_responses = False
         assert (await http2_request(peer, "/health"))[0] == "200"
+        await wait_until(lambda: not listeners.port.request_bytes)
+
+
+@on_both_loops
+async def test_bodies_of_http_requests_over_http2_count_as_request_memory(
+    tmp_path: Path, authority: Authority, server: Identity
+) -> None:
+    limits = PortLimits(connections_max=10, receive_bytes_max=1 << 20, request_bytes_total_max=300_000)
+    async with client_port(tmp_path, URL, limits=limits, **tls_settings(server)) as listeners:
+        peer = await GrpcPeer.connect(listeners.urls[0], authority.trust(alpn=["h2"]))
+        peer.send_preface()
+        pairs = [(":method", "POST"), (":scheme", "https"), (":path", "/v3/kv/put"), (":authority", "x")]
+        peer.write(wire.request(1, fields=pairs) + wire.body(1, b" " * 16_000) * 20)
+        assert (await peer.response(1)).reset == 11  # ENHANCE_YOUR_CALM
+        await wait_until(lambda: not listeners.port.request_bytes)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_pings_are_limited_only_at_a_port_without_http(
+    tmp_path: Path, authority: Authority, server: Identity, is_shared: bool
+) -> None:
+    """That is what etcd 3.7 does with TLS."""
+
+    async def run() -> None:
+        http_urls = () if is_shared else (Url(URL),)
+        settings = {**tls_settings(server), "listen_client_http_urls": http_urls}
+        async with client_port(tmp_path, URL, **settings) as listeners:
+            peer = await GrpcPeer.connect(listeners.urls[0], authority.trust(alpn=["h2"]))
+            peer.send_preface()
+            peer.write(wire.frame(wire.PING, 0, 0, bytes(8)) * 200)
+            if is_shared:
+                assert (await peer.call()).status == (0, "")
+            else:
+                assert (await peer.until_goaway())[1] == b"too_many_pings"
+
+    run_on("uvloop", run)
+
+
+@on_both_loops
+async def test_our_pause_does_not_count_against_a_handshake(tmp_path: Path, server: Identity) -> None:
+    (number,) = free_ports(1)
+    urls = (URL, f"http://127.0.0.1:{number}", f"https://127.0.0.1:{number}")
+    async with client_port(tmp_path, *urls, has_timers=False, **tls_settings(server)) as listeners:
+        port = listeners.port
+        for url in listeners.urls[:2]:
+            await Peer.connect(url.replace("https", "http"))
+        await wait_until(lambda: len(port.connections) == 2)
+        now = port.loop.time()
+        port.expect_tick(now, 1.0)
+        port.expect_tick(now + 120, 1.0)
+        port.tick(now + 120)
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        assert len(port.connections) == 2
+        port.tick(now + 130)
+        await wait_until(lambda: not port.connections)
 
 
 # Client certificates.

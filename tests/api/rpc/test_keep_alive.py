@@ -9,7 +9,7 @@ import pytest
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.lease import PENDING_BYTES_MAX, QUEUED_RENEWALS_MAX
-from etcdpy.net.http2 import ErrorCode, Limits
+from etcdpy.net.http2 import Limits
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.proposals import Result
 from etcdpy.state.lease import LeaseNotFound
@@ -101,24 +101,22 @@ def test_responses_of_one_turn_share_a_frame(client: MemoryClient) -> None:
 
 def test_clients_may_reset_each_stream_after_its_response(client: MemoryClient) -> None:
     """KeepAliveOnce of the Go client does this. It must not be counted as a rapid reset."""
-    for stream_id in range(1, 2 * 3 * Limits().peer_resets_burst, 2):
+    for stream_id in range(1, 2 * 3 * Limits().wasted_frames_max, 2):
         client.send(open_frame(client, stream_id, TIMEOUT) + wire.body(stream_id, renewal()))
         assert renewals_of(client.response(stream_id)) == [(LEASE, 60)]
-        client.reset(stream_id)
+        assert not wire.feed(client.engine, wire.reset(stream_id), client.clock.time())
     assert not client.engine.closed
     assert not client.layer.calls
     assert not len(client.deadlines)
 
 
 def test_streams_reset_before_their_response_are_counted(client: MemoryClient) -> None:
-    burst = Limits().peer_resets_burst
-    for stream_id in range(1, 2 * 2 * burst, 2):
-        client.send(open_frame(client, stream_id) + wire.body(stream_id, renewal()) + wire.reset(stream_id))
-        if client.engine.closed:
-            break
-    assert client.engine.fault is not None
-    assert client.engine.fault.code == ErrorCode.ENHANCE_YOUR_CALM
-    assert stream_id == 2 * burst + 1
+    stream_ids = range(1, 2 * 3 * Limits().wasted_frames_max, 2)
+    data = b"".join(
+        open_frame(client, one) + wire.body(one, renewal()) + wire.reset(one) for one in stream_ids
+    )
+    assert wire.feed(client.engine, data, client.clock.time()) == 3
+    assert not client.engine.closed
     assert not client.layer.calls
 
 

@@ -26,6 +26,7 @@ from tests.net.http2.wire import (
     SETTINGS,
     Client,
     cut_frames,
+    feed,
     frame,
 )
 
@@ -74,7 +75,7 @@ class CheckingClient(Client):
         self._expect(stream_id, "body", "complete")
 
     def feed(self, data: bytes) -> None:
-        self.engine.receive_data(data, self.now)
+        feed(self.engine, data, self.now)
         self.output += self.engine.sender.data_to_send()
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.net.http1.listening import close_listeners
 from etcdpy.net.http2 import Engine, Limits, RequestHeaders, prepare_headers
+from tests.net.http2.wire import feed
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -42,7 +43,7 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self.server.recording:
             self.record += data
-        self.engine.receive_data(data, self.loop.time())
+        feed(self.engine, data, self.loop.time())
         self.flush()
 
     def pause_writing(self) -> None:

@@ -1,4 +1,4 @@
-"""One attack per limit. Attackers must be stopped at low cost; normal clients must not be affected."""
+"""One attack per limit. Attackers must be stopped or slowed down; normal clients must not be affected."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.net.http2 import PREFACE, ErrorCode, Limits
 from etcdpy.net.http2.hpack import encode_static
-from etcdpy.net.http2.limits import TokenBucket
+from etcdpy.net.http2.stream_states import StreamHistory
 from tests.net.http2.wire import (
     ACK,
     CONTINUATION,
@@ -27,10 +27,12 @@ from tests.net.http2.wire import (
     RST_STREAM,
     SETTINGS,
     TRAILERS,
+    WINDOW_UPDATE,
     Client,
     body,
     check_still_open,
     expect_connection_error,
+    feed,
     frame,
     request,
     reset,
@@ -46,73 +48,83 @@ BLOCK = encode_static(REQUEST)
 KIB, MIB = 1024, 1024 * 1024
 
 
-def rounds_until_closed(client: Client, attack: Callable[[int], bytes], rounds_max: int) -> int:
-    """Attack until the engine closes the connection; return the number of rounds before that.
+WASTED_MAX = Limits().wasted_frames_max
+EARLY_PING = frame(PING, 0, 0, bytes(8))
+
+
+def check_slowed(client: Client, attack: Callable[[int], bytes]) -> None:
+    """Check that the engine reports a flood after every few rounds of an attack, and stays open.
 
     `attack` receives a new stream id for each round.
     """
-    for number in range(rounds_max):
-        client.send(attack(2 * number + 1))
-        if client.engine.closed:
-            assert client.code == CALM, client.engine.fault
-            return number
-    raise AssertionError(f"not closed after {rounds_max} rounds")
+    client.send(*(attack(2 * number + 1) for number in range(40 * WASTED_MAX)))
+    assert client.floods >= 39
+    check_still_open(client)
 
 
 # Rapid reset
 
 
-def test_rapid_reset_is_limited() -> None:
+def test_rapid_reset_is_slowed() -> None:
+    check_slowed(Client(), lambda i: request(i) + reset(i))
+
+
+def test_parsing_stops_in_the_middle_of_a_flood() -> None:
     client = Client()
-    limits = Limits()
-    rounds = rounds_until_closed(client, lambda i: request(i) + reset(i), 5000)
-    assert rounds == limits.peer_resets_burst
-    assert len(client.headers) <= limits.peer_resets_burst + 1
+    client.engine.receive_data(b"".join(request(i) + reset(i) for i in range(1, 10_001, 2)), 0.0)
+    assert client.engine.is_flooded
+    assert client.engine.has_more
+    assert len(client.headers) <= WASTED_MAX
 
 
-def test_rapid_reset_in_one_read_is_limited() -> None:
+def test_requests_that_timed_out_during_a_pause_may_arrive_with_their_resets() -> None:
     client = Client()
-    expect_connection_error(client, CALM, b"".join(request(i) + reset(i) for i in range(1, 10_001, 2)))
-    assert len(client.headers) <= Limits().peer_resets_burst + 1
-
-
-def test_all_requests_of_a_connection_may_time_out_again_and_again() -> None:
-    """Clients cancel all their calls while a cluster has no quorum. Their watches must survive that."""
-    client = Client()
-    streams = Limits().streams_max
-    for first in (1, 2 * streams + 1):
-        stream_ids = range(first, first + 2 * streams, 2)
-        client.send(*(request(stream_id, end=True) for stream_id in stream_ids))
-        client.now += 0.5
-        client.send(*map(reset, stream_ids))
+    stream_ids = range(3, 4003, 2)
+    client.send(
+        request(1), *(request(stream_id, end=True) for stream_id in stream_ids), *map(reset, stream_ids)
+    )
+    assert client.engine.sender.is_open(1)
     check_still_open(client)
 
 
-def test_occasional_resets_are_allowed() -> None:
-    client = Client(respond=True)
-    for number in range(20_000):
-        client.now += 0.01
-        client.send(request(4 * number + 1), reset(4 * number + 1), request(4 * number + 3, end=True))
+@pytest.mark.parametrize("late", [lambda i: body(i, b"x" * 400), lambda i: request(i, end=True)])
+def test_frames_may_follow_any_number_of_resets(late: Callable[[int], bytes]) -> None:
+    """Netty's RST_STREAM overtakes its DATA. The engine has forgotten the first of these streams."""
+    client = Client(Limits(connection_window_bytes=65_535))
+    stream_ids = range(3, 6 * StreamHistory.GENERATION_SIZE, 2)
+    client.send(request(1), *(request(stream_id) + reset(stream_id) for stream_id in stream_ids))
+    client.take_events()
+    answers = [one for i in stream_ids for one in client.send(late(i), late(i))]
+    resets = [one for one in answers if one.kind == RST_STREAM]
+    assert {one.number for one in resets} == {ErrorCode.STREAM_CLOSED}
+    assert len(resets) == len({one.stream_id for one in resets})
+    sent = 2 * len(stream_ids) * 400 if late(1)[3] == DATA else 0
+    assert 0 <= sent - sum(one.number for one in answers if one.kind == WINDOW_UPDATE) < 65_535 // 4
+    assert client.events == []
     check_still_open(client)
+
+
+def test_dropped_header_block_updates_the_table() -> None:
+    client = Client()
+    client.send(request(1), reset(1), body(1, b"x"))
+    assert client.send(frame(HEADERS, END_HEADERS | END_STREAM, 1, b"\x40\x03abc\x03def")) == []
+    client.send(frame(HEADERS, END_HEADERS, 3, BLOCK + b"\xbe"))
+    assert client.headers[3].get("abc") == "def"
 
 
 @pytest.mark.parametrize("has_window", [True, False])
-def test_resets_after_a_response_are_allowed_if_it_was_sent(has_window: bool) -> None:
-    """Resets count as an attack if the client's window prevents the response from being sent."""
+def test_resets_after_a_response_are_no_flood_if_it_was_sent(has_window: bool) -> None:
+    """Resets count as a flood if the client's window prevents the response from being sent."""
     client = Client()
     client.send(settings((4, 1000 if has_window else 0)), window_update(0, MIB))
-    rounds = 0
     for stream_id in range(1, 6001, 2):
         client.send(request(stream_id))
         client.engine.sender.send_headers(stream_id, RESPONSE_HEADERS)
         client.engine.sender.send_data(stream_id, b"yes")
         assert client.read()
         client.send(reset(stream_id))
-        if client.engine.closed:
-            break
-        rounds += 1
-    assert rounds == (3000 if has_window else Limits().peer_resets_burst)
-    assert client.code == (None if has_window else CALM)
+    assert client.floods == (0 if has_window else 3000 // WASTED_MAX)
+    assert client.code is None
 
 
 # MadeYouReset: errors that make the server reset streams while requests are still processed
@@ -132,15 +144,15 @@ def test_resets_after_a_response_are_allowed_if_it_was_sent(has_window: bool) ->
         lambda i: request(i) + reset(i) + body(i, b"x"),
     ],
 )
-def test_made_you_reset_is_limited(attack: Callable[[int], bytes]) -> None:
-    client = Client()
-    assert rounds_until_closed(client, attack, 1000) == Limits().our_resets_burst
+def test_made_you_reset_is_slowed(attack: Callable[[int], bytes]) -> None:
+    check_slowed(Client(), attack)
 
 
-def test_refused_streams_count_as_resets() -> None:
+def test_refused_streams_are_slowed() -> None:
     client = Client(Limits(streams_max=1))
     client.send(request(1))
-    assert rounds_until_closed(client, lambda i: request(i + 2), 1000) == Limits().our_resets_burst
+    check_slowed(client, lambda i: request(i + 2))
+    assert client.engine.has_refused_streams
 
 
 # CONTINUATION flood
@@ -187,10 +199,7 @@ def test_size_of_a_decoded_header_list_is_limited() -> None:
     response = client.send(frame(HEADERS, END_HEADERS, 1, bomb(3000, 10_000)))
     assert [(one.kind, one.number) for one in response] == [(RST_STREAM, CALM)]
     assert client.events == []
-    assert (
-        rounds_until_closed(client, lambda i: frame(HEADERS, END_HEADERS, i + 2, bomb(3000, 5000)), 1000)
-        < 300
-    )
+    assert client.floods == 1, "a single bomb is as expensive as a batch of small frames"
 
 
 def test_number_of_header_fields_is_limited() -> None:
@@ -216,7 +225,7 @@ def test_number_of_table_size_updates_is_limited() -> None:
 
 
 def test_header_bombs_use_little_memory() -> None:
-    client = Client(Limits(our_resets_burst=10_000))
+    client = Client()
     block = bomb(3000, 13_000)
     client.send(frame(HEADERS, END_HEADERS, 1, block))
     tracemalloc.start()
@@ -242,16 +251,20 @@ def test_header_list_of_exactly_the_limit_is_accepted() -> None:
 # SETTINGS and PING floods
 
 
-def test_settings_flood_is_limited() -> None:
+def test_settings_flood_is_slowed() -> None:
+    check_slowed(Client(), lambda i: settings((4, i)))
+
+
+def test_each_settings_frame_is_a_flood_if_it_changes_many_windows() -> None:
     client = Client()
-    # The SETTINGS frame of the preface counts, too.
-    assert rounds_until_closed(client, lambda i: settings((4, i)), 1000) == Limits().settings_burst - 1
+    client.send(*(request(stream_id) for stream_id in range(1, 5001, 2)))
+    client.send(*(settings((4, size)) for size in range(10)))
+    assert client.floods == 10
 
 
-def test_unexpected_acknowledgements_are_limited() -> None:
-    for one in (frame(SETTINGS, ACK), frame(PING, ACK, 0, bytes(8))):
-        client = Client()
-        assert rounds_until_closed(client, lambda _, one=one: one, 1000) == Limits().empty_frames_burst
+@pytest.mark.parametrize("one", [frame(SETTINGS, ACK), frame(PING, ACK, 0, bytes(8))])
+def test_unexpected_acknowledgements_are_slowed(one: bytes) -> None:
+    check_slowed(Client(), lambda _: one)
 
 
 def test_ping_flood_closes_the_connection() -> None:
@@ -296,9 +309,20 @@ def test_sent_data_resets_the_ping_strikes() -> None:
     assert stream.code is None
 
 
-def test_ping_burst_is_limited_without_a_ping_interval() -> None:
+def test_ping_flood_is_slowed_without_a_ping_interval() -> None:
     client = Client(Limits(ping_interval_seconds=0.0, ping_interval_idle_seconds=0.0))
-    assert rounds_until_closed(client, lambda _: frame(PING, 0, 0, bytes(8)), 1000) == Limits().ping_burst
+    check_slowed(client, lambda _: EARLY_PING)
+
+
+def test_pause_excuses_only_the_pings_that_were_allowed_during_it() -> None:
+    client = Client()
+    client.now += 120.0
+    client.engine.receive_data(EARLY_PING * 24, client.now)
+    client.engine.excuse_pause(120.0)
+    assert len(client.send()) == 24
+    assert client.code is None
+    client.send(EARLY_PING * 4)
+    assert client.code == CALM
 
 
 # Frames without content
@@ -314,16 +338,24 @@ def test_ping_burst_is_limited_without_a_ping_interval() -> None:
         frame(GOAWAY, 0, 0, bytes(8)),
     ],
 )
-def test_empty_frames_are_limited(one: bytes) -> None:
+def test_empty_frames_are_slowed(one: bytes) -> None:
     client = Client()
     client.send(request(1))
-    assert rounds_until_closed(client, lambda _: one, 2000) == Limits().empty_frames_burst
+    check_slowed(client, lambda _: one)
+
+
+def test_data_on_a_stream_that_we_reset_is_slowed() -> None:
+    client = Client()
+    client.send(request(1))
+    client.engine.sender.reset_stream(1)
+    check_slowed(client, lambda _: body(1, b"x"))
 
 
 def test_empty_data_with_end_stream_is_not_limited() -> None:
     client = Client(respond=True)
     for number in range(3000):
         client.send(request(2 * number + 1), body(2 * number + 1, b"", end=True))
+    assert not client.floods
     check_still_open(client)
 
 
@@ -346,19 +378,23 @@ def test_reduced_window_stops_a_stream_that_was_ready_to_send() -> None:
     assert client.engine.sender.pending_bytes(1) == 200
 
 
-def test_client_with_a_zero_window_is_closed() -> None:
+def test_client_with_a_zero_window_is_closed_only_while_memory_is_low() -> None:
     client = Client()
     client.send(settings((4, 0)))
-    send_large_response(client, 1, MIB)
-    for _ in range(59):
+    send_large_response(client, 1, 2 * MIB)
+    for _ in range(300):
+        client.wait(1.0)
+    client.unread_seconds = 15.0
+    for _ in range(14):
         client.wait(1.0)
     assert not client.engine.closed
     client.wait(2.0)
     assert client.code == CALM
 
 
-def test_client_that_reads_single_bytes_is_closed() -> None:
+def test_client_that_reads_single_bytes_is_closed_while_memory_is_low() -> None:
     client = Client()
+    client.unread_seconds = 15.0
     client.send(settings((4, 0)))
     send_large_response(client, 1, 2 * MIB)
     for _ in range(70):
@@ -371,6 +407,7 @@ def test_slow_readers_and_idle_watchers_are_not_closed() -> None:
     steady, idle = Client(), Client(Limits(keepalive_seconds=0.0))
     for client in (steady, idle):
         client.send(settings((4, 0)))
+    steady.unread_seconds = 60.0
     send_large_response(steady, 1, 2 * MIB)
     send_large_response(idle, 1, MIB - 1)
     for _ in range(300):
@@ -393,24 +430,29 @@ def test_responses_are_queued_while_the_transport_is_paused() -> None:
     assert [one.kind for one in client.read_all()] == [HEADERS, DATA, HEADERS]
 
 
-def test_unread_response_headers_are_limited() -> None:
+def test_unread_response_headers_stop_the_parsing_until_they_are_read() -> None:
     client = Client(Limits(control_bytes_max=10_000))
     client.engine.sender.pause_writing()
     for number in range(5000):
         client.send(request(2 * number + 1, end=True))
-        client.engine.sender.send_headers(2 * number + 1, RESPONSE_HEADERS, end_stream=True)
-        if client.engine.closed:
+        if client.engine.has_more:
             break
-    assert client.code == CALM
+        client.engine.sender.send_headers(2 * number + 1, RESPONSE_HEADERS, end_stream=True)
+    assert client.engine.is_congested
+    client.wait(59.0)
+    client.engine.sender.resume_writing()
     assert len(client.engine.sender.data_to_send()) < 20_000
+    client.wait(2.0)
+    check_still_open(client)
 
 
-def test_unread_window_updates_are_limited() -> None:
+def test_window_updates_that_are_never_read_close_the_connection() -> None:
     client = Client(Limits(control_bytes_max=1000, connection_window_bytes=65_535))
     client.send(request(1))
     client.engine.sender.pause_writing()
     for _ in range(100):
         client.send(body(1, b"x" * 16_384))
+    client.wait(Limits().control_seconds)
     assert client.code == CALM
 
 
@@ -481,13 +523,69 @@ def test_slow_preface_closes_the_connection(first_bytes: bytes) -> None:
     assert client.engine.closed
 
 
-def test_missing_settings_acknowledgement_closes_the_connection() -> None:
+def test_settings_need_no_acknowledgement() -> None:
     client = Client(send_preface=False)
     client.send(PREFACE, settings())
-    client.wait(59.0)
-    assert not client.engine.closed
-    client.wait(1.1)
-    assert client.code == ErrorCode.SETTINGS_TIMEOUT
+    client.wait(600.0)
+    check_still_open(client)
+
+
+def before_preface() -> Client:
+    return Client(send_preface=False)
+
+
+def in_header_block() -> Client:
+    client = Client()
+    client.send(request(flags=0))
+    return client
+
+
+def after_keepalive_ping() -> Client:
+    client = Client(Limits(keepalive_seconds=1.0))
+    assert client.wait(1.0)
+    return client
+
+
+def with_unread_response() -> Client:
+    client = Client()
+    client.unread_seconds = 15.0
+    client.send(settings((4, 0)))
+    send_large_response(client, 1, MIB)
+    client.wait(1.0)
+    return client
+
+
+def with_unread_acknowledgements() -> Client:
+    client = Client(Limits(control_bytes_max=10))
+    client.engine.sender.pause_writing()
+    client.send(EARLY_PING)
+    return client
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        before_preface,
+        in_header_block,
+        after_keepalive_ping,
+        with_unread_response,
+        with_unread_acknowledgements,
+    ],
+)
+def test_our_pause_counts_towards_no_timeout(start: Callable[[], Client]) -> None:
+    client = start()
+    client.read()
+    client.engine.excuse_pause(120.0)
+    assert client.wait(121.0) == []
+    client.wait(60.0)
+    assert client.engine.closed
+
+
+def test_keepalive_timeout_of_zero_is_disabled() -> None:
+    client = Client(Limits(keepalive_seconds=1.0, keepalive_timeout_seconds=0.0))
+    assert client.wait(1.0)
+    client.wait(1000.0)
+    check_still_open(client)
 
 
 def test_keepalive_closes_the_connection_of_a_silent_client() -> None:
@@ -503,13 +601,6 @@ def test_keepalive_closes_the_connection_of_a_silent_client() -> None:
     client.wait(1.0)
     assert client.engine.closed
     assert client.engine.fault is not None
-
-
-def test_token_bucket_refills_up_to_its_burst() -> None:
-    bucket = TokenBucket(3, 1.0, 0.0)
-    assert [bucket.take(0.0) for _ in range(4)] == [True, True, True, False]
-    assert [bucket.take(1.0), bucket.take(1.5), bucket.take(2.0)] == [True, False, True]
-    assert [bucket.take(1000.0) for _ in range(4)] == [True, True, True, False]
 
 
 # Memory of one connection
@@ -546,12 +637,22 @@ def test_only_incomplete_frames_are_buffered() -> None:
     assert memory < 40 * KIB
 
 
+def test_reset_streams_leave_nothing_behind_while_the_connection_window_is_closed() -> None:
+    client = Client()
+    send_large_response(client, 1, MIB)
+    client.read_all()
+    for stream_id in range(3, 2001, 2):
+        send_large_response(client, stream_id, 10)
+        client.send(reset(stream_id))
+    assert len(client.engine.sender._ready) <= 3
+
+
 def test_memory_for_closed_streams_is_limited() -> None:
-    client = Client(Limits(peer_resets_burst=100_000))
+    client = Client()
     tracemalloc.start()
     try:
         for number in range(0, 40_000, 3):  # two ids of three are skipped
-            client.engine.receive_data(request(2 * number + 1) + reset(2 * number + 1), 0.0)
+            feed(client.engine, request(2 * number + 1) + reset(2 * number + 1), 0.0)
             client.events.clear()
             client.headers.clear()
         memory, _ = tracemalloc.get_traced_memory()
@@ -567,11 +668,9 @@ def test_every_limit_has_a_test() -> None:
         *("streams_max", "header_list_bytes_max", "header_fields_max", "header_block_bytes_max"),
         *("continuation_frames_max", "header_table_bytes", "encoder_table_bytes_max", "frame_bytes_max"),
         *("connection_window_bytes", "stream_window_bytes", "write_bytes", "writable_bytes"),
-        *("first_window_bytes", "control_bytes_max", "stall_bytes_min", "stall_seconds"),
-        *("stall_progress_bytes", "preface_seconds", "header_block_seconds", "settings_ack_seconds"),
-        *("shutdown_seconds", "peer_resets_burst", "peer_resets_per_second", "our_resets_burst"),
-        *("our_resets_per_second", "settings_burst", "settings_per_second", "ping_burst", "ping_per_second"),
-        *("empty_frames_burst", "empty_frames_per_second", "ping_interval_seconds"),
+        *("first_window_bytes", "control_bytes_max", "control_seconds", "stall_progress_bytes"),
+        *("preface_seconds", "header_block_seconds", "shutdown_seconds", "wasted_frames_max"),
+        "ping_interval_seconds",
         *("ping_interval_idle_seconds", "ping_strikes_max", "keepalive_seconds", "keepalive_timeout_seconds"),
     }
     assert {field.name for field in dataclasses.fields(Limits)} == covered

@@ -90,12 +90,12 @@ def test_queued_parts_are_counted_and_not_copied() -> None:
     assert client.engine.sender.queued_bytes == 9 * (SIZE + 4)
 
 
-def test_client_that_reads_too_slowly_is_closed() -> None:
-    limits = Limits()
+def test_client_that_reads_too_slowly_is_closed_while_memory_is_low() -> None:
     client = client_with_large_windows(stream_window=0)
+    client.unread_seconds = 15.0
     client.send(request(1, end=True))
     send_response(client, 1, b"", PARTS)
-    for _ in range(int(limits.stall_seconds)):
+    for _ in range(15):
         client.engine.receive_data(window_update(1, 100), client.now)
         client.wait(1.0)
     assert client.code == ErrorCode.ENHANCE_YOUR_CALM

@@ -5,6 +5,7 @@ Frames are encoded and parsed here without the engine's code, so that an error c
 
 from __future__ import annotations
 
+from math import inf
 from typing import NamedTuple
 
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode, Limits, RequestHeaders, prepare_headers
@@ -79,6 +80,16 @@ def settings(*pairs: tuple[int, int]) -> bytes:
 PREFACE_AND_SETTINGS = PREFACE + settings() + frame(SETTINGS, ACK)
 
 
+def feed(engine: Engine, data: bytes, now: float) -> int:
+    """Pass data to an engine, also where a server would wait first. Return how often it reported a flood."""
+    engine.receive_data(data, now)
+    floods = 0
+    while engine.has_more and not engine.is_congested:
+        floods += engine.is_flooded
+        engine.receive_data(b"", now)
+    return floods
+
+
 class Client:
     """The client of an engine, and also the handler that the engine calls."""
 
@@ -89,6 +100,8 @@ class Client:
         self.headers: dict[int, RequestHeaders] = {}
         self.respond = respond
         self.now = 0.0
+        self.floods = 0
+        self.unread_seconds = inf
         self.engine = Engine(self, limits, now=0.0)
         if send_preface:
             self.send(PREFACE_AND_SETTINGS)
@@ -128,7 +141,7 @@ class Client:
 
     def send(self, *frames: bytes) -> list[Frame]:
         """Send frames; return the frames that the engine sends immediately."""
-        self.engine.receive_data(b"".join(frames), self.now)
+        self.floods += feed(self.engine, b"".join(frames), self.now)
         return self.read()
 
     def read(self) -> list[Frame]:
@@ -144,7 +157,7 @@ class Client:
     def wait(self, seconds: float) -> list[Frame]:
         """Advance the clock; return the frames that the engine sends then."""
         self.now += seconds
-        self.engine.tick(self.now)
+        self.engine.tick(self.now, self.unread_seconds)
         return self.read()
 
     def take_events(self) -> list[Event]:

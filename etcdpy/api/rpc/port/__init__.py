@@ -6,6 +6,8 @@ port                the registry of connections; limits on their number and memo
 connection          one connection: HTTP/2 or HTTP/1.1, reads and flushes
 http2_calls         gRPC over HTTP/2: calls, messages and trailers
 http2_requests      other HTTP requests over HTTP/2
+floods              how slowly a connection is read that sends many resets or pings
+abandoned_calls     calls that have ended before their work
 redirection         how a refused call gets to another member
 tls, tls_transport  the TLS context and the client's common name; handshakes and records
 scheme_detection    http:// and https:// on one address

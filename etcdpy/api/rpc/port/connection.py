@@ -10,12 +10,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from dataclasses import replace
 from enum import Enum, auto
+from math import inf
+from time import thread_time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
+from etcdpy.api.rpc.grpc.request_headers import CALL_BYTES
+from etcdpy.api.rpc.port.abandoned_calls import cancel_in_steps
+from etcdpy.api.rpc.port.floods import FloodBudget
 from etcdpy.api.rpc.port.http2_calls import GrpcConnection
-from etcdpy.api.rpc.port.overload_report import Reason
+from etcdpy.api.rpc.port.overload_report import Delay, Reason
 from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
@@ -37,10 +43,12 @@ TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
 TURN_FRAMES_MAX: Final = 256
 TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
 TURN_BYTES_MAX: Final = 240_000
-# When memory for requests is low, we stop reading from a connection that has waiting writes. We check again
-# every `PAUSE_S`, and read from it at least every `PAUSE_S_MAX`.
+# When memory for requests is low, we stop reading from a connection that has waiting writes or abandoned
+# calls. We check again every `PAUSE_S`, and read from it at least every `PAUSE_S_MAX`.
 PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
+# A connection counts as delayed if we did not read it for this long between two ticks.
+DELAYED_S_MIN: Final = 0.5
 
 
 class ServedProtocols(Enum):
@@ -57,17 +65,24 @@ class Connection(asyncio.Protocol):
     __slots__ = (
         "_certificate_name",
         "_closed_at",
+        "_delayed_s",
         "_engine",
         "_first_bytes",
+        "_flood_budget",
+        "_is_continuing",
         "_is_delayed",
         "_is_in_engine",
         "_is_over_budget",
         "_is_secure",
         "_loop",
         "_opened_at",
+        "_paused_at",
         "_port",
+        "_port_paused_s",
         "_protocols",
         "_socket_bytes",
+        "_unread_stream_bytes",
+        "delayed_at",
         "grpc",
         "is_flush_scheduled",
         "is_in_backlog",
@@ -97,6 +112,16 @@ class Connection(asyncio.Protocol):
         self._is_in_engine = False
         """Whether an engine call is in progress. The code that made the call flushes the output."""
         self._is_over_budget = False
+        self._is_continuing = False
+        """Whether a callback is pending that continues to parse or read."""
+        self._flood_budget = FloodBudget()
+        self._paused_at = inf
+        """The start of the pause in reading that has not been excused yet. Infinite if there is none."""
+        self._port_paused_s = port.paused_s
+        self._delayed_s = 0.0
+        self.delayed_at = -inf
+        """The last tick before which we did not read for `DELAYED_S_MIN`."""
+        self._unread_stream_bytes = 0
         self.is_flush_scheduled = False
         self.is_in_backlog = False
         self._socket_bytes = 0
@@ -128,7 +153,7 @@ class Connection(asyncio.Protocol):
         if (
             engine.has_more
             or len(data) >= TURN_BYTES_MAX
-            or (grpc and grpc.client.waiting and grpc.should_pause)
+            or (grpc and (grpc.client.waiting or grpc.abandoned_bytes) and grpc.should_pause)
         ):
             self._continue_next_turn()
         if grpc is not None and grpc.calls:
@@ -145,25 +170,78 @@ class Connection(asyncio.Protocol):
         if not self._is_over_budget:
             self._is_over_budget = True
             self.transport.pause_reading()
-        self._loop.call_soon(self._continue)
+        if not self._is_continuing:
+            self._is_continuing = True
+            self._paused_at = self._loop.time()
+            self._loop.call_soon(self._continue)
 
     def _continue(self) -> None:
-        engine = self._engine
-        if engine is None:
+        """Take the next turn, unless the connection has to wait longer."""
+        engine, grpc = self._engine, self.grpc
+        if engine is None or grpc is None:
             return
-        # Limit the pause: the waiting writes may depend on WINDOW_UPDATE frames still in the socket.
-        if (
-            self.grpc is not None
-            and self.grpc.should_pause
-            and self._loop.time() < engine.received_at + PAUSE_S_MAX
-        ):
+        if engine.has_more and engine.is_congested:
+            # `resume_writing` continues. The client causes this pause, so it is not excused.
+            self._is_continuing = False
+            self._paused_at = inf
+        elif grpc.should_pause and self._loop.time() < engine.received_at + PAUSE_S_MAX:
+            # Limit the pause: the waiting writes may depend on WINDOW_UPDATE frames still in the socket.
+            if grpc.abandoned_bytes:
+                grpc.client.drop_ended_calls()
             self._loop.call_later(PAUSE_S, self._continue)
-            return
+        elif engine.is_flooded:
+            self._port.work.enqueue(self._port.floods, self._take_flooded_turn)
+        else:
+            self._take_turn(engine)
+            self._end_turn(engine, 0.0)
+
+    def _take_turn(self, engine: Engine) -> None:
+        now = self._loop.time()
+        self._port.count_pause(now)
+        self._excuse_pauses(now)
         if engine.has_more:
             self.data_received(b"")
-        if not engine.has_more:
-            self._is_over_budget = False
+
+    def _take_flooded_turn(self) -> None:
+        """Take a turn as a scheduler step, and charge its CPU time if the flood goes on."""
+        engine, grpc = self._engine, self.grpc
+        if engine is None or grpc is None:
+            return
+        began = thread_time()
+        self._take_turn(engine)
+        wait_s = 0.0
+        if engine.is_flooded:
+            wait_s = self._flood_budget.charge(thread_time() - began, self._loop.time())
+        if wait_s:
+            self._port.report.delayed(Delay.FLOOD, grpc.client, engine.open_streams)
+        self._end_turn(engine, wait_s)
+
+    def _end_turn(self, engine: Engine, wait_s: float) -> None:
+        """Schedule the next turn, or resume reading if all received frames have been parsed."""
+        if wait_s:
+            self._loop.call_later(wait_s, self._continue)
+        elif engine.has_more:
+            self._loop.call_soon(self._continue)
+        else:
+            self._is_continuing = self._is_over_budget = False
+            self._paused_at = inf
             self.transport.resume_reading()
+
+    def _excuse_pauses(self, now: float) -> None:
+        """Exclude from all timeouts the time in which the server did not run or did not read this socket."""
+        port = self._port
+        seconds, self._port_paused_s = port.paused_s - self._port_paused_s, port.paused_s
+        if seconds:
+            self._flood_budget.excuse_pause(seconds)
+            self._opened_at += seconds
+            if self._closed_at is not None:
+                self._closed_at += seconds
+        if now > self._paused_at:
+            self._delayed_s += now - self._paused_at
+            seconds = max(seconds, now - self._paused_at)
+            self._paused_at = now
+        if seconds and self._engine is not None:
+            self._engine.excuse_pause(seconds)
 
     def _detect_protocol(self, data: bytes) -> None:
         """Start HTTP/2 or hand over to HTTP/1.1, once enough bytes have arrived to tell them apart."""
@@ -206,7 +284,11 @@ class Connection(asyncio.Protocol):
         if self._is_secure:
             grpc.serves_http = self._protocols is ServedProtocols.ALL
             grpc.certificate_name = self._certificate_name
-        engine = Engine(grpc, port.http2_limits, now=self._loop.time(), memory=port.backpressure.memory)
+        limits = port.http2_limits
+        if grpc.serves_http:
+            # etcd serves such a port with Go's HTTP server, which has no ping policy.
+            limits = replace(limits, ping_interval_seconds=0.0, ping_interval_idle_seconds=0.0)
+        engine = Engine(grpc, limits, now=self._loop.time(), memory=port.backpressure.memory)
         self._engine = grpc.engine = grpc.client.engine = engine
         if port.request_bytes > port.limits.request_bytes_total_max // 8:
             grpc.narrow_window()
@@ -284,6 +366,8 @@ class Connection(asyncio.Protocol):
             self._set_socket_bytes(0)
             self._engine.sender.resume_writing()
             self.flush()
+            if self._is_over_budget:
+                self._continue_next_turn()
 
     def _set_socket_bytes(self, size: int) -> None:
         self._port.backpressure.socket_bytes += size - self._socket_bytes
@@ -300,9 +384,8 @@ class Connection(asyncio.Protocol):
             self._is_in_engine = True
             self._engine.connection_lost()
             self._set_socket_bytes(0)
-            self.grpc.client.drop_ended_calls()
-            self.grpc.shared.wake()
-            self.grpc.batching_calls.clear()
+            self.grpc.add_request_bytes(-self._unread_stream_bytes)
+            cancel_in_steps(self.grpc, list(self.grpc.calls.values()))
             self._engine = self.grpc = None  # break reference cycles to free the buffers now
 
     @property
@@ -315,6 +398,10 @@ class Connection(asyncio.Protocol):
 
     def tick(self, now: float) -> None:
         """Enforce the engine's timeouts and the timeouts for protocol detection and closing."""
+        self._excuse_pauses(now)
+        if self._delayed_s >= DELAYED_S_MIN:
+            self.delayed_at = now
+        self._delayed_s = 0.0
         if self._closed_at is not None:
             if now >= self._closed_at + self._port.limits.closing_seconds:
                 self.transport.abort()
@@ -322,6 +409,7 @@ class Connection(asyncio.Protocol):
             client = self.grpc.client
             self._is_in_engine = True
             unread = self._engine.tick(now, self._port.unread_seconds)
+            self._check_streams(self._engine, self.grpc)
             self.grpc.restore_window()
             self._is_in_engine = False
             if unread:
@@ -329,6 +417,17 @@ class Connection(asyncio.Protocol):
             self.flush()
         elif now >= self._opened_at + self._port.http2_limits.preface_seconds:
             self.transport.abort()
+
+    def _check_streams(self, engine: Engine, grpc: GrpcConnection) -> None:
+        """Log a connection at its limit of streams, and count the memory of streams that have no call."""
+        streams = engine.open_streams
+        if streams >= self._port.http2_limits.streams_max or engine.has_refused_streams:
+            engine.has_refused_streams = False
+            self._port.report.delayed(Delay.STREAMS, grpc.client, streams)
+        # A stream outlives its call until the response is read, and takes far more memory than a small one.
+        size = max(0, streams - len(grpc.calls) - len(grpc.http.running)) * CALL_BYTES
+        grpc.add_request_bytes(size - self._unread_stream_bytes)
+        self._unread_stream_bytes = size
 
     def shutdown(self) -> None:
         """Refuse new RPCs, end bidirectional streams, and close once the remaining RPCs have finished."""

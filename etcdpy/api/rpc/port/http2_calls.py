@@ -27,7 +27,8 @@ from etcdpy.api.rpc.grpc.errors import (
 from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
 from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, percent_encode, read_route
 from etcdpy.api.rpc.grpc.router import Kind
-from etcdpy.api.rpc.port.http2_requests import Http2Request
+from etcdpy.api.rpc.port.abandoned_calls import CANCELS_PER_STEP, Remains
+from etcdpy.api.rpc.port.http2_requests import Http2Requests
 from etcdpy.api.rpc.port.redirection import redirect
 from etcdpy.net.http2 import ErrorCode, PreparedHeaders, prepare_headers
 from etcdpy.proto.wire.integers import read_u32
@@ -77,9 +78,10 @@ class GrpcConnection:
     """The RPCs of one HTTP/2 connection and their shared state. Implements `http2.Handler`."""
 
     __slots__ = (
-        "_http_requests",
         "_peer",
         "_routes",
+        "abandoned_bytes",
+        "abandoned_calls",
         "batching_calls",
         "calls",
         "certificate_name",
@@ -87,6 +89,7 @@ class GrpcConnection:
         "clock",
         "deadlines",
         "engine",
+        "http",
         "port",
         "receive_bytes_max",
         "request_bytes",
@@ -118,7 +121,9 @@ class GrpcConnection:
         """Running calls by stream id."""
         self.batching_calls: list[Http2Call] = []
         """Calls with batched messages that have not been passed to the engine yet."""
-        self._http_requests: dict[int, Http2Request] = {}
+        self.abandoned_calls = self.abandoned_bytes = 0
+        """The calls that have ended before their work, and their part of `request_bytes`."""
+        self.http = Http2Requests()
         # TLS connections also serve HTTP. The connection sets these after the handshake.
         self.serves_http = False
         self.certificate_name: str | None = None
@@ -131,7 +136,7 @@ class GrpcConnection:
         route, timeout_s = self._find_route(headers)
         if route.refusal is not None:
             if route.is_http and self.serves_http:
-                self._start_http_request(stream_id, headers, end_stream)
+                self.http.start(self, stream_id, headers, end_stream)
             else:
                 self.engine.sender.send_headers(stream_id, route.refusal, end_stream=True)
             return
@@ -212,8 +217,7 @@ class GrpcConnection:
         """Pass data to its call or HTTP request. A frame with exactly one message needs no parser."""
         call = self.calls.get(stream_id)
         if call is None:
-            if stream_id in self._http_requests:
-                self._http_requests[stream_id].feed(data, end_stream)
+            self.http.feed(stream_id, data, end_stream)
             return
         if call.reader is None and len(data) >= PREFIX_BYTES and not data[0]:
             size = read_u32(data, 1)
@@ -231,16 +235,16 @@ class GrpcConnection:
         call = self.calls.get(stream_id)
         if call is not None:
             call.half_close()
-        elif stream_id in self._http_requests:
-            self._http_requests[stream_id].feed(b"", True)
+        else:
+            self.http.feed(stream_id, b"", True)
 
     def on_reset(self, stream_id: int, code: int) -> None:
-        """Cancel the RPC or HTTP request whose stream was reset."""
+        """Cancel the RPC or HTTP request whose stream was reset. See also `cancel_in_steps`."""
         call = self.calls.get(stream_id)
-        if call is not None:
+        if call is None:
+            self.http.cancel(stream_id)
+        elif not self.engine.closed or len(self.calls) <= CANCELS_PER_STEP:
             call.cancel()
-        elif stream_id in self._http_requests:
-            self._http_requests[stream_id].cancel()
 
     def on_writable(self, stream_id: int) -> None:
         """Notify the service or HTTP handler that it can send more data."""
@@ -248,21 +252,8 @@ class GrpcConnection:
         if call is not None:
             if call.on_writable is not None:
                 call.on_writable()
-        elif stream_id in self._http_requests:
-            self._http_requests[stream_id].resume()
-
-    def _start_http_request(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
-        if len(self._http_requests) >= self.port.limits.http_requests_max:
-            self.engine.sender.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
-            return
-        request = self._http_requests[stream_id] = Http2Request(self, stream_id, headers)
-        request.run(self.port.http1.start(request))
-        if end_stream:
-            request.body.end()
-
-    def remove_http_request(self, stream_id: int) -> None:
-        """Remove an HTTP request that has ended."""
-        self._http_requests.pop(stream_id, None)
+        else:
+            self.http.resume(stream_id)
 
     # Called by the connection.
 
@@ -302,9 +293,11 @@ class GrpcConnection:
 
     @property
     def should_pause(self) -> bool:
-        """Whether to stop reading the socket, because request memory is low and writes are waiting."""
-        shared = self.shared
-        return shared.request_bytes > shared.request_bytes_max // 2 and Need.WRITE in self.client.waiting
+        """Whether to stop reading the socket until waiting writes or abandoned calls have made progress."""
+        if self.abandoned_calls >= self.port.http2_limits.streams_max:
+            return True
+        is_short = self.shared.request_bytes > self.shared.request_bytes_max // 2
+        return is_short and (Need.WRITE in self.client.waiting or self.abandoned_bytes > SMALL_BYTES)
 
     def restore_window(self) -> None:
         """Restore the normal stream window once the request backlog has cleared."""
@@ -327,6 +320,7 @@ class Http2Call(Call):
         "_connection",
         "_is_working",
         "_receiving",
+        "_remains",
         "_request_state",
         "_sent_headers",
         "_unsent_bytes",
@@ -373,6 +367,7 @@ class Http2Call(Call):
         self._is_working = False
         """Whether a scheduler step is pending to deliver the next messages."""
         self._receiving = _NO_LARGE_MESSAGE
+        self._remains: Remains | None = None
         self._sent_headers = False
         self._unsent_bytes = 0
         """Bytes remaining in a long reply whose length prefix has already been sent."""
@@ -516,6 +511,7 @@ class Http2Call(Call):
             on_cancel = self.on_cancel
             self._count_end_of_messages()
             self._count_failure(None)
+            self._abandon()
             self._end()
             if on_cancel is not None:
                 on_cancel()
@@ -528,7 +524,14 @@ class Http2Call(Call):
         """End the call with an error that did not come from the service."""
         if not self._closed:
             self._count_end_of_messages()
+            self._abandon()
         Call.abort(self, error)
+
+    def _abandon(self) -> None:
+        """Keep counting the request while its service may still be working on it."""
+        method = self.route.method
+        if method is not None and method.kind is not Kind.BIDI_STREAM and self.counts is not UNCOUNTED:
+            self._remains = Remains(self._connection, self.request_bytes, is_unary=method.kind is Kind.UNARY)
 
     def pause_reading(self) -> None:
         """Stop delivering request messages. The client can send until the stream's window is full."""

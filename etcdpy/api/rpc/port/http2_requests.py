@@ -24,14 +24,63 @@ if TYPE_CHECKING:
 
 # Above this many unread body bytes, the stream's window is not replenished until the handler reads them.
 BUFFERED_BYTES = 64 * 1024
+# Approximate memory used by a request and its task, excluding its headers and its body.
+REQUEST_BYTES = 12 * 1024
+# Maximum requests that a connection starts per event loop iteration. One for /metrics takes milliseconds.
+TURN_REQUESTS_MAX = 8
+_REFUSAL = "HTTP requests use too much memory"
+
+
+class Http2Requests:
+    """The running HTTP requests of one connection. They share the memory budget with gRPC's requests."""
+
+    __slots__ = ("_started", "running")
+
+    def __init__(self) -> None:
+        self.running: dict[int, Http2Request] = {}
+        """Requests by stream id. One that was reset stays until its handler has ended."""
+        self._started = 0
+
+    def start(self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders, ended: bool) -> None:
+        """Run the handler of a request, or refuse the request if there is no memory for it."""
+        size = REQUEST_BYTES + len(headers.path) + sum(len(name + value) for name, value in headers.fields)
+        if not connection.add_request_bytes(size):
+            connection.add_request_bytes(-size)
+            connection.engine.sender.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
+            connection.port.report_refusal(connection.client, _REFUSAL)
+            return
+        request = self.running[stream_id] = Http2Request(connection, stream_id, headers, size)
+        request.run(connection.port.http1.start(request))
+        if ended:
+            request.body.end()
+        self._started += 1
+        if self._started % TURN_REQUESTS_MAX == 0:
+            connection.engine.stop_parsing()
+
+    def feed(self, stream_id: int, data: bytes, end_stream: bool) -> None:
+        """Pass body data to the stream's request, if it has one."""
+        if stream_id in self.running:
+            self.running[stream_id].feed(data, end_stream)
+
+    def cancel(self, stream_id: int) -> None:
+        """Cancel the stream's request, if it has one."""
+        if stream_id in self.running:
+            self.running[stream_id].cancel()
+
+    def resume(self, stream_id: int) -> None:
+        """Let the stream's request send more data, if it has one."""
+        if stream_id in self.running:
+            self.running[stream_id].resume()
 
 
 class Http2Request(MultiplexedRequest):
     """An HTTP request on an HTTP/2 stream."""
 
-    __slots__ = ("_connection", "_drained", "_has_ended", "_stream_id", "_task")
+    __slots__ = ("_body_bytes", "_connection", "_drained", "_has_ended", "_head_bytes", "_stream_id", "_task")
 
-    def __init__(self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders) -> None:
+    def __init__(
+        self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders, size: int
+    ) -> None:
         fields: dict[str, str] = {}
         for name, value in headers.fields:
             fields.setdefault(name, value)
@@ -42,6 +91,8 @@ class Http2Request(MultiplexedRequest):
         super().__init__(headers.method, target, fields, body, connection.transport)
         self._connection = connection
         self._stream_id = stream_id
+        self._head_bytes = size
+        self._body_bytes = 0
         self._has_ended = False
         self._drained = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -59,7 +110,8 @@ class Http2Request(MultiplexedRequest):
     def _task_done(self, task: asyncio.Task[None]) -> None:
         self._has_ended = True
         self._task = None  # break the reference cycle through a cancelled task's traceback
-        self._connection.remove_http_request(self._stream_id)
+        del self._connection.http.running[self._stream_id]
+        self._connection.add_request_bytes(-self._head_bytes - self._body_bytes)
 
     # Called by the connection.
 
@@ -67,10 +119,23 @@ class Http2Request(MultiplexedRequest):
         """Add request body data."""
         if data:
             self.body.feed(data)
+            if not self._count_body(len(data)):
+                self._connection.engine.sender.reset_stream(self._stream_id, ErrorCode.ENHANCE_YOUR_CALM)
+                self._connection.port.report_refusal(self.client, _REFUSAL)
+                self.cancel()
+                return
         if end_stream:
             self.body.end()
         elif self.body.buffered_bytes > BUFFERED_BYTES:
             self._connection.engine.windows.pause_reading(self._stream_id)
+
+    def _count_body(self, size: int) -> bool:
+        """Add body bytes to the connection's memory. Return False if the budget is exceeded."""
+        # A handler keeps at most one message of an endless body. JSON is less than twice as long as protobuf.
+        kept_max = 2 * self._connection.receive_bytes_max + self.body.buffered_bytes
+        more = min(size, kept_max - self._body_bytes)
+        self._body_bytes += more
+        return self._connection.add_request_bytes(more)
 
     def cancel(self) -> None:
         """Cancel the handler, because the stream was reset."""

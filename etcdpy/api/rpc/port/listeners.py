@@ -188,8 +188,9 @@ class Listeners:
 
     def _tick(self) -> None:
         now = self._loop.time()
-        self.port.tick(now)
-        self._metrics_port.tick(now)
+        for port in (self.port, self._metrics_port):
+            port.expect_tick(now, TICK_S)
+            port.tick(now)
         self.port.report_slowed_clients()
 
     def _enable_slow_call_warnings(self) -> None:

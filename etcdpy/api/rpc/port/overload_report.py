@@ -38,6 +38,13 @@ class Reason(Enum):
     IDLE_CONNECTION = "closed an idle connection to make room for a new one"
 
 
+class Delay(Enum):
+    """Why a connection's requests wait before they reach a service. Values are log messages."""
+
+    STREAMS = "a connection has reached --max-concurrent-streams; its further requests wait"
+    FLOOD = "reading more slowly from a client that sends many resets or other frames without a request"
+
+
 class OverloadReport:
     """Reports one server's overload. A client is *slowed* if it has waiting RPCs on two ticks in a row."""
 
@@ -46,7 +53,7 @@ class OverloadReport:
         self._log = log
         self._clock = clock
         self._ended = dict.fromkeys(Reason, 0)
-        self._logged_at: dict[Reason | None, float] = {}
+        self._logged_at: dict[Reason | Delay | None, float] = {}
         self._were_waiting: set[Client] = set()
         self._slowed_count = 0
 
@@ -57,6 +64,13 @@ class OverloadReport:
             fields = {"remote-addr": address, "user": user, "detail": detail}
             known = {name: text for name, text in fields.items() if text}
             self._log.warn(reason.value, **known, total=self._ended[reason])
+
+    def delayed(self, delay: Delay, client: Client, streams: int) -> None:
+        """Log that a connection with this many open streams has to wait."""
+        if self._is_due(delay):
+            fields = {"remote-addr": client.address, "user": client.user}
+            known = {name: text for name, text in fields.items() if text}
+            self._log.warn(delay.value, **known, streams=streams)
 
     def tick(self, queued: Mapping[Client, Sequence[Call]]) -> None:
         """Update and log the list of slowed clients. Called about once per second.
@@ -80,7 +94,7 @@ class OverloadReport:
                 sizes = {"response-bytes": one.response_bytes, "slowed-clients": self._slowed_count}
                 self._log.warn("slowing down a client", **fields, **sizes)
 
-    def _is_due(self, topic: Reason | None) -> bool:
+    def _is_due(self, topic: Reason | Delay | None) -> bool:
         now = self._clock()
         if now < self._logged_at.get(topic, -inf) + LOG_INTERVAL_S:
             return False

@@ -18,6 +18,7 @@ from etcdpy.api.rpc.port.overload_report import OverloadReport, Reason
 from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation.metrics import Family
 from etcdpy.net.http1.connection import ServerConnection
+from etcdpy.server.scheduler import Work
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -41,6 +42,8 @@ CLOSED_BYTES_MIN: Final = 256 * 1024
 FULL_STALL_S: Final = 2.0
 # A client with this many queued scheduler steps or pending logins counts as slowed down.
 QUEUED_CALLS_MIN: Final = 32
+# A tick that is late by no more than this does not indicate a pause.
+TICK_TOLERANCE_S: Final = 0.05
 _LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
 
 
@@ -86,8 +89,6 @@ class PortLimits:
     """TLS handshake timeout. An unfinished handshake occupies a connection slot and OpenSSL buffers."""
     closing_seconds: float = 5.0
     """Timeout for writing the final bytes, usually a GOAWAY, when a connection is closing."""
-    http_requests_max: int = 100
-    """Maximum concurrent non-gRPC requests per HTTP/2 connection. Each costs a task; more are refused."""
 
 
 class Port:
@@ -98,6 +99,8 @@ class Port:
         flush_queue: connections with data to write.
         refused: the number of connections rejected because the port was full or closing.
         report: reports slowed and disconnected clients to the operator.
+        floods: the scheduler's queue of connections that are read slowly (`rpc.port.floods`).
+        paused_s: the total time for which the event loop did not run. It counts towards no timeout.
     """
 
     def __init__(
@@ -124,6 +127,10 @@ class Port:
         self.flush_queue = FlushQueue(loop)
         self.connections: set[PortConnection] = set()
         self.refused = 0
+        self.floods = Work("floods")
+        self.paused_s = 0.0
+        self._created_at = loop.time()
+        self._tick_due_at = inf
         self._narrowed_at = -inf
         self._is_closing = False
         self._empty = asyncio.Event()
@@ -223,6 +230,19 @@ class Port:
                 return
             largest.close_unread()
 
+    def expect_tick(self, now: float, seconds: float) -> None:
+        """Announce the next tick. If it is late, the process was stopped or the event loop was blocked."""
+        if self._tick_due_at == inf:
+            self._tick_due_at = self._created_at + seconds + TICK_TOLERANCE_S
+        self.count_pause(now)
+        self._tick_due_at = now + seconds + TICK_TOLERANCE_S
+
+    def count_pause(self, now: float) -> None:
+        """Update `paused_s`. After a pause, sockets may be read before the late tick runs."""
+        if now > self._tick_due_at:
+            self.paused_s += now - self._tick_due_at
+            self._tick_due_at = now
+
     def tick(self, now: float) -> None:
         """Check the timeouts of all connections and of waiting calls. Called about once a second."""
         shared = self.backpressure
@@ -230,10 +250,20 @@ class Port:
             connection.tick(now)
         self.enforce_response_limit()
         self._close_unread_http(now)
-        for call in shared.overdue_requests(now):
-            self.report.ended(Reason.SLOW_REQUEST, call.peer, call.client.user)
-            call.abort(REQUEST_TOO_SLOW)
+        self._abort_slow_requests(now)
         shared.tick()
+
+    def _abort_slow_requests(self, now: float) -> None:
+        """Abort the admitted requests that do not arrive, unless we have been slow to read them."""
+        overdue = self.backpressure.overdue_requests(now - self.paused_s)
+        if not overdue:
+            return
+        connections = [one for one in self.connections if isinstance(one, Connection)]
+        delayed = {one.grpc.client for one in connections if one.grpc and now < one.delayed_at + STALL_S}
+        for call in overdue:
+            if call.client not in delayed:
+                self.report.ended(Reason.SLOW_REQUEST, call.peer, call.client.user)
+                call.abort(REQUEST_TOO_SLOW)
 
     def report_slowed_clients(self) -> None:
         """Pass the clients with long queues to the overload report. Called about once per second."""

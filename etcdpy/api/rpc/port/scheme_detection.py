@@ -29,6 +29,7 @@ class UndecidedConnection(asyncio.Protocol):
         self._secure = secure
         self._transport: Any = None
         self.idle_since = port.loop.time()
+        self._deadline = self.idle_since - port.paused_s + port.http2_limits.preface_seconds
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which bounds the number of connections."""
@@ -52,7 +53,7 @@ class UndecidedConnection(asyncio.Protocol):
 
     def tick(self, now: float) -> None:
         """Close the connection if it has sent nothing within the preface timeout."""
-        if now >= self.idle_since + self._port.http2_limits.preface_seconds:
+        if now - self._port.paused_s >= self._deadline:
             self.abort()
 
     def shutdown(self) -> None:

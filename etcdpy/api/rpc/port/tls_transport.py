@@ -105,6 +105,7 @@ class TlsTransport(asyncio.Protocol):
         "_listener",
         "_opened_at",
         "_outgoing",
+        "_port_paused_s",
         "_protocol",
         "_queued_at",
         "_raw",
@@ -127,6 +128,7 @@ class TlsTransport(asyncio.Protocol):
         self._has_answered = False
         self._has_ended = False
         self._opened_at = self._queued_at = listener.port.loop.time()
+        self._port_paused_s = listener.port.paused_s
         self._closed_at: float | None = None
 
     # Protocol methods, called by the socket's transport.
@@ -300,9 +302,10 @@ class TlsTransport(asyncio.Protocol):
     def tick(self, now: float) -> None:
         """Enforce the handshake timeout and the closing timeout."""
         limits = self._listener.port.limits
-        if self in self._listener.waiting:
+        if self in self._listener.waiting or self._is_waiting:
             return
-        if self._closed_at is None and now >= self._opened_at + limits.handshake_seconds:
+        paused_s = self._listener.port.paused_s - self._port_paused_s
+        if self._closed_at is None and now >= self._opened_at + paused_s + limits.handshake_seconds:
             self._reject("TLS handshake was not finished in time")
             self._raw.abort()
         elif self._closed_at is not None and now >= self._closed_at + limits.closing_seconds:
