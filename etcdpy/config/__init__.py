@@ -11,7 +11,7 @@ then rejects invalid combinations. Code in the member reads settings as attribut
     validation      errors and warnings for combinations of settings
     feature_gates   `--feature-gates`
     removed_flags   flags that etcd has removed and etcdpy still accepts
-    unsupported     etcd flags that etcdpy rejects
+    unsupported     the error for a setting that etcdpy rejects
     hints, help     suggestions after a mistake; `--help` and `--version`
     logs/           the logger and its outputs
     process         the event loop, stop signals and systemd notification of a server process

@@ -257,7 +257,7 @@ class ClusteringFlags:
     discovery_insecure_skip_tls_verify: bool = flag(
         BOOL,
         False,
-        "Skip verification of the server certificate in v3 discovery. Not supported by etcdpy.",
+        "Skip verification of the server certificate in v3 discovery. Use it only for tests.",
         file_key=DISCOVERY + "secure/insecure-skip-tls-verify",
     )
     discovery_cert: str = flag(

@@ -10,7 +10,6 @@ import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import NAME_DEFAULT
-from etcdpy.config.unsupported import check_supported
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
@@ -97,7 +96,6 @@ def check(config: Config) -> None:
     _check_tls_versions(config)
     _check_tls_files(config)
     _check_start(config)
-    check_supported(config)
     if config.enable_console and not config.enable_grpc_gateway:
         raise ConfigError("--enable-console needs --enable-grpc-gateway")
 

@@ -216,11 +216,17 @@ def _open(config: Config, endpoint: str, log: Logger) -> tuple[Any, Tunnel | Non
     ]
     scheme, separator, address = endpoint.rpartition("://")
     address = address.rpartition("@")[2]  # strip credentials, which grpcio would show in errors
-    is_secure = scheme == "https" if separator else not config.discovery_insecure_transport
+    is_secure = scheme == "https" if separator else _has_tls_settings(config)
     if not is_secure:
         return grpc.aio.insecure_channel(address, options), None
     tunnel = _open_tunnel(config, address, log)
     return grpc.aio.insecure_channel(tunnel.target, [*options, ("grpc.default_authority", address)]), tunnel
+
+
+def _has_tls_settings(config: Config) -> bool:
+    """Return whether endpoints without a scheme use TLS. As in etcd, any TLS flag enables it."""
+    files = (config.discovery_cert, config.discovery_key, config.discovery_cacert)
+    return any(files) or config.discovery_insecure_skip_tls_verify or not config.discovery_insecure_transport
 
 
 def _open_tunnel(config: Config, address: str, log: Logger) -> Tunnel:
@@ -238,6 +244,7 @@ def _open_tunnel(config: Config, address: str, log: Logger) -> Tunnel:
         cert=config.discovery_cert or None,
         key=config.discovery_key or None,
         ca=config.discovery_cacert or None,
+        verifies=not config.discovery_insecure_skip_tls_verify,
         is_strict=config.strict_certificates,
         has_strict_files=config.strict_certificates,
         protocols=["h2"],

@@ -14,8 +14,6 @@ from etcdpy.config.flags import FLAGS
 from etcdpy.config.removed_flags import GATED, IGNORED, RENAMED
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import VersionRequested, all_names, load, variable_of
-from etcdpy.config.unsupported import REFUSED, check_supported
-from etcdpy.config.value_types import ConfigError
 from tests.conftest import ROOT
 
 VALUES = {
@@ -210,12 +208,9 @@ def test_flag_is_accepted_from_command_line_and_environment(name: str, tmp_path:
 
 
 @pytest.mark.parametrize("name", VALUES)
-def test_flag_is_used_or_refused_or_known_to_be_ineffective(name: str) -> None:
+def test_flag_is_used_or_known_to_be_ineffective(name: str) -> None:
     if name in INEFFECTIVE:
         assert not readers_of(name)
-    elif name in REFUSED:
-        with pytest.raises(ConfigError, match=f"^--{name} is not supported: "):
-            check_supported(load([f"--{name}={VALUES[name]}"], {}, []))
     else:
         assert readers_of(name) or (PACKAGE / READ_BY_CONFIG[name]).read_text().count(FLAGS[name].attribute)
 

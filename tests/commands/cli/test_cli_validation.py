@@ -5,10 +5,8 @@ from __future__ import annotations
 import pytest
 
 from etcdpy.config.feature_gates import GATES
-from etcdpy.config.flags import FLAGS
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
-from etcdpy.config.unsupported import REFUSED, check_supported
 from etcdpy.config.validation import UnsetAdvertiseClientUrls, check, check_initial_cluster, find_warnings
 from etcdpy.config.value_types import ConfigError
 
@@ -154,24 +152,6 @@ def test_changed_client_urls_need_urls_to_advertise() -> None:
 def test_unknown_cluster_state_is_refused(state: str) -> None:
     with pytest.raises(ConfigError, match=f'^unexpected clusterState "{state}"$'):
         check(Config(initial_cluster_state=state))
-
-
-def other_value(name: str) -> object:
-    """Return a value of the right type that is not the default."""
-    default = getattr(Config(), FLAGS[name].attribute)
-    if isinstance(default, bool):
-        return not default
-    if isinstance(default, tuple):
-        return ("x",)
-    return default + 1 if isinstance(default, int | float) else "x"
-
-
-@pytest.mark.parametrize("name", sorted(REFUSED))
-def test_unsupported_flags_are_refused(name: str) -> None:
-    config = Config()
-    setattr(config, FLAGS[name].attribute, other_value(name))
-    with pytest.raises(ConfigError, match=f"^--{name} is not supported: "):
-        check_supported(config)
 
 
 def test_feature_gates_are_set_by_name_and_stage() -> None:
