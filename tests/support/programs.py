@@ -3,7 +3,7 @@
 The releases of etcd are built with Go from the modules in `tests/go`, which pin their versions. 3.5.1 is used
 for old members and old clients. Kubernetes' tests of its storage are built from `tests/kubernetes`.
 `python -m tests.support.programs` builds them in advance. etcd and etcdctl 3.4 of Debian are also tested if
-they are installed.
+they are installed. Only slow tests use jetcd, which Maven downloads on first use.
 
 Tests that compare servers use two *kinds*: the reference is etcd, and the candidate is etcdpy. With
 `--candidate=etcd`, both are etcd. This checks the tests: every difference that they report is their own
@@ -37,6 +37,7 @@ GO_RELEASES = ("3.5.1", "3.5", "3.6", "3.7")
 REFERENCE_RELEASE = "3.7"
 OLD_RELEASE = "3.5.1"
 KUBERNETES_MODULE = Path(__file__).parent.parent / "kubernetes"
+JETCD_PROJECT = Path(__file__).parent.parent / "interop_clients" / "jetcd"
 
 
 @dataclass(frozen=True)
@@ -163,6 +164,24 @@ def conda_program(name: str, package: str) -> str:
             subprocess.run([*command, "--override-channels", "--channel=conda-forge", package], check=True)
             (prefix / "complete").touch()
     return str(prefix / "bin" / name)
+
+
+def jetcd_libraries() -> Path:
+    """Return the directory with the pinned jetcd and its dependencies, which Maven downloads once."""
+    check_marker("jetcd")
+    pom = JETCD_PROJECT / "pom.xml"
+    found = re.search(r"jetcd-core</artifactId>\s*<version>(.+)</version>", pom.read_text())
+    assert found is not None, f"{pom} does not name a version of jetcd"
+    with locked_cache("jetcd.lock") as cache:
+        path = cache / f"jetcd-{found[1]}"
+        if not path.exists():
+            command = [installed_program("mvn"), "--batch-mode", "--quiet", "--strict-checksums"]
+            with tempfile.TemporaryDirectory(dir=cache) as parent:
+                # Maven runs on a copy, because it leaves files beside the project.
+                shutil.copy(pom, parent)
+                subprocess.run([*command, "dependency:copy-dependencies"], cwd=parent, check=True)
+                Path(parent, "target", "dependency").rename(path)
+    return path
 
 
 def built_naming_program() -> Path:
