@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import ssl
 from dataclasses import dataclass, field, replace
@@ -93,7 +94,8 @@ class Settings:
         keepalive_timeout: close the connection if a ping gets no response within this time.
         keepalive_without_calls: also ping while no RPC is in progress.
         require_leader: move watches and lease renewals to another member if their member has no leader.
-        max_message_bytes: the largest response to accept; -1 for no limit.
+        max_message_bytes: the largest response to accept; -1 for no limit. For watches and views it limits
+            each event, so a larger revision still arrives.
         max_request_bytes: the largest request to send; -1 for no limit.
         follow_members: read the member list at this interval, and add the members' client URLs to the
             endpoints. The configured endpoints are never removed. A URL is added only after it has responded
@@ -141,7 +143,7 @@ class Settings:
         """Return the options for a grpcio channel."""
         ping_timeout_ms = _milliseconds(self.keepalive_timeout or _PING_TIMEOUT_S)
         options: list[Option] = [
-            ("grpc.max_receive_message_length", self.max_message_bytes),
+            ("grpc.max_receive_message_length", -1),
             ("grpc.max_send_message_length", self.max_request_bytes),
             # A new client must not inherit the backoff of an earlier client that failed to connect.
             ("grpc.use_local_subchannel_pool", 1),
@@ -162,6 +164,8 @@ class Settings:
             ("grpc.keepalive_permit_without_calls", int(self.keepalive_without_calls)),
             ("grpc.http2.max_pings_without_data", 0),
         ]
+        if limits_responses(self):
+            options.append(("grpc.service_config", _response_limits(self.max_message_bytes)))
         if endpoint.is_unix:
             options.append(("grpc.default_authority", "localhost"))
         if self.tls is not None and self.tls.server_name is not None:
@@ -263,6 +267,20 @@ class Endpoint:
         if self.is_unix:
             return f"unix:{self.path}"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def limits_responses(settings: Settings) -> bool:
+    """Return whether the settings allow smaller responses than protobuf does."""
+    return 0 <= settings.max_message_bytes < 2**31 - 1
+
+
+def _response_limits(bytes_max: int) -> str:
+    """Return a gRPC service config that limits the responses of all services except Watch.
+
+    The readers of watches apply the limit themselves. `watch.stream` explains why.
+    """
+    limited = {"name": [{}], "maxResponseMessageBytes": int(bytes_max)}
+    return json.dumps({"methodConfig": [limited, {"name": [{"service": "etcdserverpb.Watch"}]}]})
 
 
 def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from etcdpy.client import EtcdError, Settings, op, prefix, rpcs
+from etcdpy.client import CompactedError, EtcdError, ResourceExhausted, Settings, op, prefix, rpcs
 from etcdpy.proto import rpc_pb2 as pb
 
 WAIT_S = 30
@@ -27,7 +27,7 @@ def delete_three_megabytes(client):
 
 
 @pytest.mark.parametrize("limit", ["grpc", "protobuf"])
-def test_revision_above_a_limit_arrives_in_fragments(connect_running, either_server, monkeypatch, limit):
+def test_revision_above_a_limit_arrives(connect_running, either_server, monkeypatch, limit):
     if limit == "protobuf":
         monkeypatch.setattr(rpcs, "WATCH", replace(rpcs.WATCH, response=LimitedResponse))
     settings = Settings(max_message_bytes=LIMIT_BYTES if limit == "grpc" else -1)
@@ -53,27 +53,57 @@ def test_limit_does_not_interrupt_other_watches(connect_running, shared_server):
         assert len(idle.next_batch(WAIT_S).events) == 1
 
 
-def test_previous_values_do_not_interrupt_watches(connect_running, either_server, monkeypatch):
+def test_previous_values_do_not_interrupt_other_watches(connect_running, either_server, monkeypatch):
     """A deletion's previous values can reach protobuf's limit within the default quota."""
     monkeypatch.setattr(rpcs, "WATCH", replace(rpcs.WATCH, response=LimitedResponse))
     client = connect_running(either_server.endpoint)
     for number in range(6):
         client.put(f"a/{number}", bytes(500_000))
-    with client.watch("idle") as idle, client.watch(prefix("a/"), prev_kv=True) as watch:
+    with client.watch("idle") as idle, client.watch(prefix("a/"), prev_kv=True) as behind:
         client.put("other", "")
         client.compact(client.put("other", "").header.revision)
-        client.delete(prefix("a/"))
-        assert len(watch.next_batch(WAIT_S).events) == 6
+        with client.watch(prefix("a/"), prev_kv=True) as watch:
+            client.delete(prefix("a/"))
+            assert len(watch.next_batch(WAIT_S).events) == 6
+        with pytest.raises(CompactedError):  # as after any broken stream
+            behind.next_batch(WAIT_S)
         client.put("idle", "")
         assert len(idle.next_batch(WAIT_S).events) == 1
+
+
+def test_event_above_the_limit_ends_only_its_watch(connect_running, either_server):
+    client = connect_running(either_server.endpoint, settings=Settings(max_message_bytes=2000))
+    with client.watch("idle") as idle, client.watch(prefix("b/")) as watch:
+        client.txn(then=[op.put(f"b/{number}", bytes(1500)) for number in range(3)])
+        assert len(watch.next_batch(WAIT_S).events) == 3
+        client.put("b/large", bytes(2500))
+        with pytest.raises(ResourceExhausted, match="larger than max"):
+            watch.next_batch(WAIT_S)
+        with pytest.raises(ResourceExhausted, match="larger than max"):
+            client.get("b/large")
+        client.put("idle", "")
+        assert len(idle.next_batch(WAIT_S).events) == 1
+
+
+def test_progress_and_closing_reach_watches_with_and_without_previous_values(connect_running, shared_server):
+    client = connect_running(shared_server.endpoint)
+    watches = [client.watch("quiet", prev_kv=prev_kv) for prev_kv in (False, True)]
+    for asking in watches:
+        asking.request_progress()
+        assert [watch.next_batch(WAIT_S).events for watch in watches] == [[], []]
+    client.close()
+    assert [watch.is_open for watch in watches] == [False, False]
 
 
 @pytest.mark.slow
 def test_deletion_of_many_keys_arrives(connect_running, either_server):
     """With fragments, etcd 3.7 would need minutes for it."""
     client = connect_running(either_server.endpoint, timeout=WAIT_S)
-    for first in range(0, 80_000, 125):
-        client.txn(then=[op.put(f"a/{number:020}", "") for number in range(first, first + 125)])
-    with client.watch(prefix("a/")) as watch:
-        client.delete(prefix("a/"))
-        assert len(watch.next_batch(WAIT_S).events) == 80_000
+    limited = connect_running(either_server.endpoint, settings=Settings(max_message_bytes=LIMIT_BYTES))
+    for first in range(0, 100_000, 125):
+        client.txn(then=[op.put(f"c/{number:020}", "") for number in range(first, first + 125)])
+    watches = [one.watch(prefix("c/"), prev_kv=prev) for one in (client, limited) for prev in (False, True)]
+    with limited.view(prefix("c/")) as view:
+        revision = client.delete(prefix("c/")).header.revision
+        assert [len(watch.next_batch(WAIT_S).events) for watch in watches] == [100_000] * 4
+        assert len(view.wait_for_revision(revision, WAIT_S)) == 0

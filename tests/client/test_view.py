@@ -327,9 +327,9 @@ def test_text_keys(client):
         assert [one.key for one in changes.next(WAIT_S)] == ["a/é", "a/new"]
 
 
-def test_fragmented_revision_appears_at_once(client, connect_running, caplog):
+def test_revision_above_the_limit_appears_at_once(client, connect_running, caplog):
     client = connect_running(client.endpoints, settings=Settings(max_message_bytes=2_500_000))
-    # A response is split at 2 MiB, and a deletion has only its key.
+    # A deletion has only its key.
     keys = [f"a/{number:0500000}" for number in range(6)]
     for key in keys:
         client.put(key, "")

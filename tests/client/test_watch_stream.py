@@ -114,9 +114,11 @@ def test_fragments_are_joined_and_incomplete_ones_are_dropped() -> None:
     assert [event.kv.key for event in batch.events] == [b"a", b"b"]
 
 
-def test_fragments_are_requested_only_after_a_response_was_too_large() -> None:
-    stream = ListStream()
-    watch = stream.add(pb.WatchCreateRequest(key=b"k", fragment=True))
+@pytest.mark.parametrize("limit", [-1, 4 << 20])
+@pytest.mark.parametrize("prev_kv", [False, True])
+def test_fragments_are_requested_only_after_a_response_was_too_large(limit: int, prev_kv: bool) -> None:
+    stream = ListStream(max_message_bytes=limit)
+    watch = stream.add(pb.WatchCreateRequest(key=b"k", fragment=True, prev_kv=prev_kv))
     stream.add(pb.WatchCreateRequest(key=b"whole"))
     assert [one.fragment for one in stream.connect()] == [False]
     assert stream.can_reopen(error_from_reason("rpc error: code = Internal desc = Received RST_STREAM"))
@@ -129,6 +131,8 @@ def test_fragments_are_requested_only_after_a_response_was_too_large() -> None:
     stream.on_response(response(watch.watch_id, 10, created=True))
     assert [one.create_request.fragment for one in stream.sent] == [True, False]
     assert not stream.can_reopen(too_large)
+    stream.add(pb.WatchCreateRequest(key=b"later", fragment=True))
+    assert not stream.sent[-1].create_request.fragment
 
 
 def test_repeated_events_are_dropped() -> None:

@@ -92,6 +92,7 @@ class LineCalls(WatchCalls, LeaseCalls):
     def _bind(self, caller: Caller) -> None:
         self._caller = caller
         self._watch_stream = WatchStream(caller)
+        self._prev_kv_stream = WatchStream(caller)
         self._lease_stream = LeaseStream(caller)
         self._claims = ClaimRegistry()
 

@@ -1,7 +1,7 @@
 """Watches: iterators over key changes. A watch resumes at another member if its member fails.
 
-This file defines the public classes and `client.watch`. The `stream` module runs all watches over one stream,
-and decides where each one resumes.
+This file defines the public classes and `client.watch`. The `stream` module runs many watches over one
+stream, and decides where each one resumes.
 """
 
 from __future__ import annotations
@@ -55,11 +55,13 @@ class BaseWatch:
         keys: Keys,
         request: pb.WatchCreateRequest,
         namespace: Namespace | None = None,
+        other_stream: WatchStream | None = None,
     ) -> None:
         self.keys = keys
         self.revision = 0
         self._resume_revision = 0
         self._stream = stream
+        self._other_stream = other_stream
         self._state = stream.add(request, namespace)
         self._pending_events: deque[Event] = deque()
 
@@ -80,6 +82,8 @@ class BaseWatch:
     def request_progress(self) -> None:
         """Request a progress notification; it arrives as a batch without events."""
         self._stream.request_progress()
+        if self._other_stream is not None:
+            self._other_stream.request_progress()
 
     @sync_or_async
     async def next_batch(self, timeout: float | None = None) -> Batch:
@@ -220,6 +224,8 @@ class WatchCalls(Calls):
     """The Watch service."""
 
     _watch_stream: WatchStream
+    _prev_kv_stream: WatchStream
+    """The watches with previous values. One deletion can exceed protobuf's limit and break their stream."""
 
     @sync_or_async_resource(Watch, AsyncWatch)
     async def watch(
@@ -234,8 +240,8 @@ class WatchCalls(Calls):
     ) -> Watch | AsyncWatch:
         """Watch a key or a range. The watch sees every change that is made after this call returns.
 
-        All of a client's watches share one stream. If the stream breaks, they resume at the next endpoint
-        from where they stopped, so no event is lost or duplicated.
+        A client's watches share two streams, one of them for those with `prev_kv`. If a stream breaks, its
+        watches resume at the next endpoint from where they stopped, so no event is lost or duplicated.
 
         Args:
             start_revision: the first revision to watch; 0 for changes from now on.
@@ -243,10 +249,9 @@ class WatchCalls(Calls):
             only: deliver only events of this type.
             progress_notify: have the server report its revision about every 10 minutes. Without these
                 reports, an idle watch can fall behind a compaction and then cannot resume at another member.
-            fragment: let the server split large responses; they are joined before they are delivered. etcd
-                can need minutes for 40,000 small events, which delays all watches of the client. So it is
-                requested only with `prev_kv` or `max_message_bytes`, or after a response of 2 GiB, which
-                interrupts the watches.
+            fragment: accept revisions above `max_message_bytes` or protobuf's limit of 2 GiB. etcd can need
+                minutes to split a response, so the watch requests fragments only after a response was too
+                large to arrive. That interrupts the watches of its stream.
 
         Raises:
             CompactedError: raised during iteration if the revision to start or resume from was compacted.
@@ -286,7 +291,10 @@ class WatchCalls(Calls):
                 raise ValueError(f'`only` is "put", "delete" or None, not {only!r}')
             request.filters.append(unwanted)
         cls: type[Watch | AsyncWatch] = AsyncWatch if isinstance(self, AsyncMixin) else Watch
-        watch = cls(self._watch_stream, keys, request, self._caller.namespace)
+        stream, other = self._watch_stream, self._prev_kv_stream
+        if prev_kv:
+            stream, other = other, stream
+        watch = cls(stream, keys, request, self._caller.namespace, other)
         deadline = self._caller.deadline(self._timeout)
         try:
             await watch._wait_created(None if deadline is None else max(deadline - time.monotonic(), 0.0))

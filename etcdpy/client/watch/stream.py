@@ -1,13 +1,14 @@
-"""Runs all watches of a client over one stream, and resumes them on a new stream if it breaks.
+"""Runs many watches over one stream, and resumes them on a new stream if it breaks.
 
 A watch records the first revision that it has not delivered yet. On a new stream it is created from that
 revision, so no event is lost. Older events are dropped, so none is duplicated. This works because a server
 never splits the events of one revision over several responses, except as fragments, which are joined here.
 
 etcd needs quadratic time to make fragments: minutes for the deletion of 100,000 keys, during which the stream
-is silent. So a watch requests them only if its responses can be too large: with previous values, or if the
-user limits responses. Other responses reach protobuf's 2 GiB only if the server's limits are raised. The
-stream is then reopened with fragments. As on any new stream, an idle watch may find its revision compacted.
+is silent. So a watch starts without them. gRPC does not apply `max_message_bytes` to watches, because that
+would make fragments necessary, and joined fragments need the same memory. This module applies it instead.
+A response can still be too large for protobuf (2 GiB) or for a proxy. The stream is then reopened, and the
+watches that it had request fragments. As on any new stream, an idle watch may find its revision compacted.
 
 A member uses the watch ids that we choose, and answers create requests in order. etcd's gRPC proxy assigns
 its own ids and can answer out of order. Therefore only one create request is in flight until the first
@@ -17,7 +18,7 @@ response shows that the server uses our ids.
 from __future__ import annotations
 
 import re
-from collections import deque
+from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Final
@@ -31,14 +32,20 @@ from etcdpy.client.errors import (
     CompactedError,
     EtcdError,
     ForkError,
+    ResourceExhausted,
     WatchEnded,
     error_from_status,
 )
+from etcdpy.client.settings import limits_responses
 from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.client.transport.retry import is_token_refusal_text, may_have_been_applied
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from google.protobuf.message import Message
+
     from etcdpy.client.namespace import Namespace
     from etcdpy.client.settings import Settings
     from etcdpy.client.transport import Condition
@@ -97,6 +104,8 @@ class WatchState:
     fragments: list[kv_pb2.Event] = field(default_factory=list)
     namespace: Namespace | None = None
     """The namespace whose prefix was added to the keys in `request` and must be removed from events."""
+    needs_fragments: bool = False
+    """Whether a response on the watch's stream was too large, and `request` allows fragments."""
 
     @property
     def was_created(self) -> bool:
@@ -110,20 +119,20 @@ class WatchState:
 
 
 class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
-    """All watches of a client. Public methods acquire the lock themselves."""
+    """The watches of one stream. Public methods acquire the lock themselves."""
 
     def __init__(self, caller: Caller, *, buffered_events_max: int = BUFFERED_EVENTS_MAX) -> None:
         super().__init__(caller, rpcs.WATCH, "watch")
         self._buffered_events_max = buffered_events_max
         self._watches: dict[WatchState, None] = {}
         self._by_id: dict[int, WatchState] = {}
-        self._unsent: dict[WatchState, None] = {}
+        self._unsent: OrderedDict[WatchState, None] = OrderedDict()
         """The watches whose create request is held back until an earlier one is answered."""
         self._creating: deque[WatchState] = deque()
         self._keeps_ids: bool | None = None
         """Whether the server keeps the watch ids that we choose; None until it has created a watch."""
         self._last_id = 0
-        self._needs_fragments = limits_responses(caller.settings)
+        self._is_limited = limits_responses(caller.settings)
 
     # Methods for `BaseWatch`.
 
@@ -185,8 +194,10 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def can_reopen(self, error: EtcdError) -> bool:
         if not (_TOO_LARGE.search(error.text) and may_have_been_applied(error)):  # excludes large requests
             return super().can_reopen(error)
-        had_fragments, self._needs_fragments = self._needs_fragments, True
-        return not had_fragments
+        unsplit = [watch for watch in self._watches if watch.request.fragment and not watch.needs_fragments]
+        for watch in unsplit:
+            watch.needs_fragments = True
+        return bool(unsplit)
 
     def on_failure(self, error: EtcdError) -> None:
         for watch in list(self._watches):
@@ -212,6 +223,10 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             self._handle_cancelled(watch, response)
         elif response.created:
             self._handle_created(watch, response.header)
+        elif self._is_limited and (error := self._find_size_error(watch, response)):
+            self._send_cancel(watch)
+            self._end_watch(watch, error)
+            self.close_if_idle()
         else:
             self._handle_events(watch, response)
 
@@ -225,14 +240,13 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     def _send_creations(self) -> None:
         while self._unsent and (self._keeps_ids or not self._creating):
-            watch = next(iter(self._unsent))
-            del self._unsent[watch]
+            watch, _ = self._unsent.popitem(last=False)
             self._last_id += 1
             watch.watch_id = self._last_id
             request = pb.WatchCreateRequest()
             request.CopyFrom(watch.request)
             request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
-            request.fragment &= request.prev_kv or self._needs_fragments
+            request.fragment = watch.needs_fragments
             self._creating.append(watch)
             self.send(pb.WatchRequest(create_request=request))
 
@@ -305,6 +319,13 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     # Events.
 
+    def _find_size_error(self, watch: WatchState, response: pb.WatchResponse) -> EtcdError | None:
+        """Apply `max_message_bytes` to each event, or to the whole response if it must not be split."""
+        error = find_size_error(self.caller.settings, [response])
+        if error is not None and watch.request.fragment:
+            return find_size_error(self.caller.settings, response.events)
+        return error
+
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
         if watch.namespace is not None:
             watch.namespace.leave_events(response.events)
@@ -338,9 +359,13 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.changed.notify()
 
 
-def limits_responses(settings: Settings) -> bool:
-    """Return whether the settings allow smaller responses than protobuf does."""
-    return 0 <= settings.max_message_bytes < 2**31 - 1
+def find_size_error(settings: Settings, messages: Iterable[Message]) -> EtcdError | None:
+    """Return the error that gRPC would report if one of these messages exceeds `max_message_bytes`."""
+    for message in messages if limits_responses(settings) else ():
+        if (size := message.ByteSize()) > settings.max_message_bytes:
+            text = f"CLIENT: Received message larger than max ({size} vs. {settings.max_message_bytes})"
+            return ResourceExhausted(text, grpc.StatusCode.RESOURCE_EXHAUSTED)
+    return None
 
 
 def error_from_reason(text: str) -> EtcdError:

@@ -23,6 +23,7 @@ from etcdpy.client.transport.retry import (
     is_token_refusal_text,
     is_token_refused,
 )
+from etcdpy.client.watch.stream import find_size_error
 from etcdpy.commands.commandline.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.commands.ctl.client import command_errors, go_error_text
 from etcdpy.proto import rpc_pb2 as pb
@@ -115,13 +116,20 @@ class ResumingWatch:
 
     Args:
         renews_token: log in again if the server rejects the token, instead of ending the watch.
+        is_limited: end the watch at a response above `--max-recv-bytes`.
     """
 
     def __init__(
-        self, client: CommandClient, request: pb.WatchCreateRequest, *, renews_token: bool = False
+        self,
+        client: CommandClient,
+        request: pb.WatchCreateRequest,
+        *,
+        renews_token: bool = False,
+        is_limited: bool = True,
     ) -> None:
         self._client = client
         self._request = request
+        self._is_limited = is_limited
         self._renewals_max = AUTHENTICATIONS_MAX if renews_token else 0
         self._stream: BidirectionalStream | None = None
         self._lock = threading.Lock()
@@ -164,6 +172,8 @@ class ResumingWatch:
                 stream.send(pb.WatchRequest(create_request=self._request))
                 self._stream = stream
             for response in stream.responses():
+                if self._is_limited and (error := find_size_error(self._client.settings, [response])):
+                    raise error
                 if not response.canceled:
                     self._record_position(response)
                 if response.canceled or not response.created:

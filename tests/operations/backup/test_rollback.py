@@ -52,7 +52,7 @@ FIRST_GROUP = (
     "test_an_interrupted_run_continues_with_its_command",
     "test_a_command_that_ends_before_its_watch_begins_leaves_no_thread",
     "test_the_end_of_the_watch_is_no_failed_connection",
-    "test_many_small_changes_are_watched_without_fragments",
+    "test_only_large_changes_are_watched_with_fragments",
 )
 
 
@@ -348,14 +348,13 @@ def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, mon
 @pytest.mark.parametrize(
     ("sizes", "flags", "fragment"),
     [
-        ((1, 1, 2000), (), False),
-        ((1, 2000), (), True),
+        ((1, 2000), (), False),
         ((1, 1, 4000), (), True),
-        ((1, 1), ("--max-recv-bytes=99999",), True),
+        ((1, 1), ("--max-recv-bytes=99999",), False),
     ],
 )
-def test_many_small_changes_are_watched_without_fragments(scene, monkeypatch, sizes, flags, fragment):
-    """etcd would be silent for minutes while it makes them."""
+def test_only_large_changes_are_watched_with_fragments(scene, monkeypatch, sizes, flags, fragment):
+    """etcd would be silent for minutes while it makes them from small changes, also another client's."""
     requests, watch_class = [], plan_watch.ResumingWatch
 
     def new_watch(client, request, **options):
@@ -363,7 +362,6 @@ def test_many_small_changes_are_watched_without_fragments(scene, monkeypatch, si
         return watch_class(client, request, **options)
 
     monkeypatch.setattr(plan_watch, "ResumingWatch", new_watch)
-    monkeypatch.setattr(plan_watch, "SMALL_CHANGES_MAX", 1)
     monkeypatch.setattr(plan_watch, "LARGE_CHANGES_BYTES_MAX", 3000)
     then = scene.put({f"k{number}": "x" * size for number, size in enumerate(sizes)})
     scene.clear()

@@ -15,7 +15,6 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, Self
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
-from etcdpy.client.watch.stream import limits_responses
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -35,7 +34,6 @@ OVERTAKEN_S: Final = 0.3
 SILENCE_S_MIN: Final = 30.0
 # The limits of `_needs_fragments`.
 SMALL_CHANGE_BYTES: Final = 1024
-SMALL_CHANGES_MAX: Final = 5000
 LARGE_CHANGES_BYTES_MAX: Final = 64 << 20
 
 
@@ -85,11 +83,11 @@ class PlanWatch:
         self._client = history.client
         self._plan = plan
         selection = history.selection
-        fragment = limits_responses(history.client.caller.settings) or _needs_fragments(plan)
+        fragment = _needs_fragments(plan)
         request = pb.WatchCreateRequest(
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
-        self._watch = ResumingWatch(history.client, request, renews_token=True)
+        self._watch = ResumingWatch(history.client, request, renews_token=True, is_limited=False)
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
@@ -169,13 +167,7 @@ class PlanWatch:
 def _needs_fragments(plan: Plan) -> bool:
     """Return whether to watch with fragments, which save memory.
 
-    etcd's time for a fragment grows with the square of its events, up to minutes. So a plan with many small
-    changes does without them, unless it also has many bytes in large ones.
+    etcd's time for a fragment grows with the square of its events, up to minutes. Another client can delete
+    many small keys at any time, so only a plan with many bytes in large changes accepts that risk.
     """
-    small_changes = large_bytes = 0
-    for size in plan.pending_sizes():
-        if size < SMALL_CHANGE_BYTES:
-            small_changes += 1
-        else:
-            large_bytes += size
-    return small_changes <= SMALL_CHANGES_MAX or large_bytes > LARGE_CHANGES_BYTES_MAX
+    return sum(size for size in plan.pending_sizes() if size >= SMALL_CHANGE_BYTES) > LARGE_CHANGES_BYTES_MAX
