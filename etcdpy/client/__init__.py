@@ -5,8 +5,10 @@ failover and retries, and `results` converts the response.
 
     client                  the two clients, assembled from API groups whose base class is in `base`
     kv, auth, cluster       the methods of the KV, Auth, Cluster and Maintenance services
-    op, compare, keys       build requests, transaction conditions and key ranges; `paging` reads large ranges
+    op, compare, keys       build requests, transaction conditions and key ranges
+    paging, key_reads       read large ranges in pages; read many single keys in batches
     lease, lease_stream     leases; their background renewal, and the rule for when a lease is held
+    renewal_stream          single renewals, which share a stream if many run at once
     watch/                  watches that resume at another member
     view/, view_calls       local mappings that follow a key range; the methods that open them
     recipes/                locks, elections, semaphores, work queues, discovery and `transact`

@@ -83,6 +83,7 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         self._watch_stream.close()
         self._prev_kv_stream.close()
         self._lease_stream.close()
+        self._renewal_stream.close()
 
 
 class Client(AllCalls, SyncViewCalls, SyncMixin):
@@ -162,11 +163,12 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         Raises:
             Conflict: other clients changed the keys during every attempt.
         """
+        transaction = Transaction(self)
         for _ in range(ATTEMPTS_MAX):
-            transaction = Transaction(self)
             result = body(transaction)
             if run_sync(transaction._commit()):
                 return result
+            transaction = transaction._next_attempt()
         raise conflict()
 
     def close(self) -> None:
@@ -259,11 +261,12 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         Raises:
             Conflict: other clients changed the keys during every attempt.
         """
+        transaction = AsyncTransaction(self)
         for _ in range(ATTEMPTS_MAX):
-            transaction = AsyncTransaction(self)
             result = await body(transaction)
             if await transaction._commit():
                 return result
+            transaction = transaction._next_attempt()
         raise conflict()
 
     async def close(self) -> None:

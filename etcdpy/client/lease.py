@@ -26,6 +26,8 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.client.renewal_stream import RenewalStream
+
 # A receipt key records that a write was applied. It exists for at least 90 s after the write, which is long
 # enough to retry the write on five members.
 RECEIPT_TTL_S: Final = 120
@@ -157,6 +159,7 @@ class LeaseCalls(Calls):
     """The Lease service. Most programs need only `lease`; the other methods map to single RPCs."""
 
     _lease_stream: LeaseStream
+    _renewal_stream: RenewalStream
 
     @sync_or_async_resource(Lease, AsyncLease)
     async def lease(self, ttl: int, *, id: int = 0) -> Lease | AsyncLease:
@@ -244,17 +247,11 @@ class LeaseCalls(Calls):
 
     async def _keep_alive_once(self, lease: int) -> int:
         sent_at = lease_stream.clock()
-        response = await self._caller.call(
-            rpcs.LEASE_KEEP_ALIVE,
-            pb.LeaseKeepAliveRequest(ID=lease),
-            timeout=self._timeout,
-            endpoint=self._endpoint,
-            repeatable=True,  # the TTL counts from the first attempt, so a retry only adds time
-        )
-        if response.TTL <= 0:
+        ttl = await self._renewal_stream.renew(lease, self._timeout, self._endpoint)
+        if ttl <= 0:
             raise LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND)
-        self._lease_stream.confirm(lease, response.TTL, sent_at)
-        return response.TTL
+        self._lease_stream.confirm(lease, ttl, sent_at)
+        return ttl
 
     async def _time_to_live(self, lease: int, *, keys: bool) -> TimeToLive:
         request = pb.LeaseTimeToLiveRequest(ID=lease, keys=keys)

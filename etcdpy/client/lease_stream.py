@@ -11,6 +11,8 @@ which only renew leases and wake waiters.
 
 from __future__ import annotations
 
+import heapq
+import math
 import os
 import time
 from collections import deque
@@ -57,6 +59,13 @@ class LeaseState:
     handles: list[LeaseHandle] = field(default_factory=list)
     is_gone: bool = False
     """Whether the lease no longer exists on the server, or is about to be revoked."""
+    check_at: float = math.inf
+    """The time of the lease's entry in the timer's heap. Entries with another time are obsolete."""
+
+    @property
+    def due_at(self) -> float:
+        """The time of the next renewal or of the expiry, whichever is earlier."""
+        return min(self.next_renewal, self.deadline)
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
         """Record that the server granted or renewed the lease in response to a request sent at `sent_at`."""
@@ -110,6 +119,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         self._sent_at: dict[int, deque[float]] = {}
         """The send times of the unanswered renewals on this stream, by lease id."""
         self._last_response_at = 0.0
+        self._checks: list[tuple[float, int]] = []
+        """A heap of times and lease ids, so that the timer visits only the leases that are due."""
         self._is_timer_running = False
         self._changed = caller.transport.new_condition(self.lock)
         self._is_timer_woken = False
@@ -128,7 +139,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
             if not self._is_timer_running:
                 self.caller.transport.run_in_background(self._run_timer(), "lease-timer")
                 self._is_timer_running = True
-            self._wake_timer()
+            lease.check_at = math.inf  # a released lease may have no entry anymore
+            self._schedule(lease)
             return handle
 
     def confirm(self, lease_id: int, ttl_s: int, sent_at: float) -> None:
@@ -136,6 +148,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         with self.lock:
             if (lease := self._find_held(lease_id)) is not None:
                 lease.confirm(sent_at, ttl_s)
+                self._schedule(lease)
 
     def _find_held(self, lease_id: int) -> LeaseState | None:
         self.expire_if_due(lease_id)
@@ -204,7 +217,6 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         for lease in self._leases.values():
             if now < lease.deadline:
                 self._renew(lease, now)
-        self._wake_timer()
 
     def on_response(self, response: pb.LeaseKeepAliveResponse) -> None:
         self.confirm_token()
@@ -219,9 +231,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         if response.TTL <= _TTL_GONE:
             self.mark_gone(response.ID)
         elif (lease := self._leases.get(response.ID)) is not None:
-            if lease.ttl_s > response.TTL:
-                self._wake_timer()
             lease.confirm(sent_at, response.TTL)
+            self._schedule(lease)
 
     def on_failure(self, error: EtcdError) -> None:
         for lease in list(self._leases.values()):
@@ -250,18 +261,39 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         with self.lock:
             self._is_timer_woken = False
             now = clock()
-            for lease in list(self._leases.values()):
-                if now >= min(lease.next_renewal, lease.deadline):
+            for lease in self._pop_checks(now):
+                if now >= lease.due_at:
                     self.expire_if_due(lease.id)
-                    if lease.id in self._leases:
-                        self._leave_silent_member(lease, now)
-                        self._renew(lease, now)
+                    if lease.id not in self._leases:
+                        continue
+                    self._leave_silent_member(lease, now)
+                    self._renew(lease, now)
+                self._schedule(lease)
             if not self._leases:
                 self._is_timer_running = False
                 self.close_if_idle()
                 return None
-            times = (min(lease.next_renewal, lease.deadline) for lease in self._leases.values())
-            return max(min(times) - now, 0.0)
+            return max(self._checks[0][0] - now, 0.0)
+
+    def _pop_checks(self, now: float) -> list[LeaseState]:
+        """Remove the entries up to `now` from the heap, and return their leases."""
+        if len(self._checks) > 2 * len(self._leases):  # most entries are obsolete
+            self._checks = sorted((lease.check_at, lease.id) for lease in self._leases.values())
+        leases = []
+        while self._checks and self._checks[0][0] <= now:
+            check_at, lease_id = heapq.heappop(self._checks)
+            if (lease := self._leases.get(lease_id)) is not None and lease.check_at == check_at:
+                lease.check_at = math.inf
+                leases.append(lease)
+        return leases
+
+    def _schedule(self, lease: LeaseState) -> None:
+        """Make the timer check the lease no later than when it is due."""
+        if (due_at := lease.due_at) < lease.check_at:
+            lease.check_at = due_at
+            heapq.heappush(self._checks, (due_at, lease.id))
+            if self._checks[0][0] == due_at:
+                self._wake_timer()
 
     def _leave_silent_member(self, lease: LeaseState, now: float) -> None:
         """Move to the next endpoint if nothing has arrived since the previous renewal was sent.

@@ -97,6 +97,34 @@ def test_time_counts_while_the_machine_is_suspended(stream, monkeypatch):
     assert lease.is_lost
 
 
+def test_timer_visits_only_the_leases_that_are_due(stream, clock, monkeypatch):
+    sent, visited, due_at = [], set(), lease_stream.LeaseState.due_at.fget
+    stream._stream.send = lambda request: sent.append(request.ID)
+    for number in range(1, 101):
+        stream.add(number, 60 if number == 50 else TTL_S, clock())
+    monkeypatch.setattr(
+        lease_stream.LeaseState, "due_at", property(lambda one: visited.add(one.id) or due_at(one))
+    )
+    clock.advance(30)
+    assert 0 < stream._renew_due_leases() <= 20
+    assert (sent, visited) == ([50], {50})
+
+
+def test_released_leases_leave_the_timer_and_can_return(stream, clock):
+    sent = []
+    stream._stream.send = lambda request: sent.append(request.ID)
+    stream.add(1, TTL_S, clock())
+    handles = [stream.add(number, TTL_S, clock()) for number in range(2, 50)]
+    for handle in handles:
+        stream.remove(handle)
+    stream._renew_due_leases()
+    assert len(stream._checks) == 1
+    stream.add(2, TTL_S, clock())
+    clock.advance(300)
+    stream._renew_due_leases()
+    assert sent == [1, 2]
+
+
 def test_shorter_ttl_in_a_response_replaces_the_assumed_one(stream, clock):
     """`etcdpyctl lease keep-alive` has to guess the TTL, and another client can grant an id again."""
     lease = add_lease(stream, clock)

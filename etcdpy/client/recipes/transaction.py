@@ -3,6 +3,7 @@
 All reads in one attempt see the same revision. The writes are buffered and sent as one etcd transaction,
 which succeeds only if none of the keys that were read has changed. Otherwise nothing is written, and the
 user's function runs again. A commit that raises an error is not retried, because its outcome may be unknown.
+The first read of a retry also fetches the keys that the previous attempt read.
 """
 
 from __future__ import annotations
@@ -11,10 +12,14 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client import compare, op
 from etcdpy.client.errors import Conflict
+from etcdpy.client.key_reads import read_keys
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from typing import Self
+
     from etcdpy.client.base import Calls
     from etcdpy.client.results import KeyValue
 
@@ -27,6 +32,9 @@ class BaseTransaction:
     def __init__(self, client: Calls) -> None:
         self._client = client
         self._revision = 0
+        self._expected: list[bytes] = []
+        """The keys that the previous attempt read, until the first read fetches them."""
+        self._fetched: dict[bytes, KeyValue | None] = {}
         self._read: dict[bytes, KeyValue | None] = {}
         self._writes: dict[bytes, op.KeyOperation[object]] = {}
         self._values: dict[bytes, bytes | None] = {}
@@ -34,13 +42,14 @@ class BaseTransaction:
     @sync_or_async
     async def get(self, key: Key) -> bytes | None:
         """Return the value of a key, or None if it is missing. Sees earlier writes in this transaction."""
-        name = as_bytes(key)
-        if name not in self._values:
-            found = await self._client._run(op.get(name, revision=self._revision))
-            self._revision = self._revision or found.header.revision
-            self._read[name] = found.kv
-            self._values[name] = found.value
-        return self._values[name]
+        return (await self._get([as_bytes(key)]))[0]
+
+    @sync_or_async
+    async def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
+        """Return what `get` returns for each key, with one request for up to 128 keys."""
+        if isinstance(keys, str | bytes):
+            raise TypeError("`keys` is a collection of keys; use `get` for a single one")
+        return await self._get([as_bytes(key) for key in keys])
 
     def put(self, key: Key, value: str | bytes, *, lease: op.SupportsLease | int = 0) -> None:
         """Write a key when the transaction is committed."""
@@ -53,6 +62,31 @@ class BaseTransaction:
         name = as_bytes(key)
         self._writes[name] = op.delete(name)
         self._values[name] = None
+
+    async def _get(self, names: list[bytes]) -> list[bytes | None]:
+        await self._fetch([name for name in names if name not in self._values and name not in self._fetched])
+        for name in names:
+            if name not in self._values:
+                kv = self._read[name] = self._fetched[name]
+                self._values[name] = None if kv is None else kv.value
+        return [self._values[name] for name in names]
+
+    async def _fetch(self, names: list[bytes]) -> None:
+        """Read keys into `_fetched`, at the revision of this attempt."""
+        if not names:
+            return
+        names, self._expected = list(dict.fromkeys(names + self._expected)), []
+        revision, found = await read_keys(self._client, names, revision=self._revision)
+        self._revision = self._revision or revision
+        if revision != self._revision:  # a concurrent read has chosen another revision meanwhile
+            _, found = await read_keys(self._client, names, revision=self._revision)
+        self._fetched.update((name, one.kv) for name, one in zip(names, found, strict=True))
+
+    def _next_attempt(self) -> Self:
+        """Return the transaction for the retry after a conflict."""
+        attempt = type(self)(self._client)
+        attempt._expected = list(self._read)
+        return attempt
 
     async def _commit(self) -> bool:
         """Send the writes and return whether the transaction succeeded."""

@@ -31,6 +31,7 @@ from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, Not
 from etcdpy.client.keys import KeyRange, Keys, prefix
 from etcdpy.client.lease import BaseLease, LeaseCalls
 from etcdpy.client.lease_stream import WAIT_S_MAX, LeaseStream
+from etcdpy.client.renewal_stream import RenewalStream
 from etcdpy.client.results import GetResult
 from etcdpy.client.sync_async import sync_or_async
 from etcdpy.client.transport import forks
@@ -94,6 +95,7 @@ class LineCalls(WatchCalls, LeaseCalls):
         self._watch_stream = WatchStream(caller)
         self._prev_kv_stream = WatchStream(caller)
         self._lease_stream = LeaseStream(caller)
+        self._renewal_stream = RenewalStream(caller)
         self._claims = ClaimRegistry()
 
     async def _leave_lines(self) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
+from etcdpy.client.key_reads import read_keys
 from etcdpy.client.keys import Key, as_bytes, prefix
 from etcdpy.client.paging import read_pages
 from etcdpy.client.recipes.queue_item import AsyncQueueItem, QueueItem
@@ -99,18 +100,20 @@ class BaseWorkQueue:
         done = await self._client._run(
             self._keys.read_state(op.get(prefix(self._keys.items), count_only=True))
         )
-        size = reads_of(done)[-1].count
-        for id in self._keys.state_from(done).dead:  # an operator may have deleted the item itself
-            size -= (await self._client._run(op.get(self._keys.items + id, count_only=True))).count
-        return size
+        # Count the items of dead letters, because an operator may have deleted such an item itself.
+        dead = [self._keys.items + id for id in self._keys.state_from(done).dead]
+        _, found = await read_keys(self._client, dead, count_only=True)
+        return reads_of(done)[-1].count - sum(one.count for one in found)
 
     @sync_or_async
     async def dead_letters(self) -> list[DeadLetter]:
         """Return the items that have reached `max_deliveries`, in the order in which they were added."""
-        letters = []
-        for id, marker in (await self._read_dead_in_slots()).items():
-            item = await self._client._run(op.get(self._keys.items + id))
-            letters.append(replace(decode_dead_letter(id, marker.value), value=item.value or b""))
+        markers = await self._read_dead_in_slots()
+        _, items = await read_keys(self._client, [self._keys.items + id for id in markers])
+        letters = [
+            replace(decode_dead_letter(id, marker.value), value=item.value or b"")
+            for (id, marker), item in zip(markers.items(), items, strict=True)
+        ]
         request = op.get(prefix(self._keys.dead), limit=_PAGE_LETTERS).request
         async for page in read_pages(partial(self._client._send, rpcs.RANGE), request, is_pinned=False):
             letters += [decode_dead_letter(kv.key.removeprefix(self._keys.dead), kv.value) for kv in page.kvs]

@@ -55,6 +55,8 @@ _REQUEST_LIMITS: Final = (
     "grpc: received message",
     "server: received message",
 )
+TEXT_TOO_MANY_OPERATIONS: Final = "too many operations"
+_LIMIT_TEXTS: Final = (TEXT_TOO_MANY_OPERATIONS, "request is too large", "message larger than max")
 _TOKEN_TEXTS: Final = (TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION, TEXT_USER_EMPTY)
 # Give up after the server has rejected this many new tokens in a row.
 AUTHENTICATIONS_MAX: Final = 3
@@ -154,6 +156,11 @@ def is_unprocessed(error: Exception) -> bool:
 def is_response_too_large(error: EtcdError) -> bool:
     """Return whether this client has dropped a response because it exceeds `max_message_bytes`."""
     return "received message larger than max" in error.text.lower() and may_have_been_applied(error)
+
+
+def exceeds_limit(error: EtcdError) -> bool:
+    """Return whether a request or its response was too large, or the request had too many operations."""
+    return any(text in error.text for text in _LIMIT_TEXTS)
 
 
 def is_token_refused(error: EtcdError) -> bool:
