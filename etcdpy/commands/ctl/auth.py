@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"
 ROLE_EXISTS: Final = "etcdserver: role name already exists"
 ROOT: Final = "root"
+CONCURRENT_REQUESTS_MAX: Final = 64
 
 
 def _call(client: CommandClient, rpc: UnaryRpc[Any, Any], request: Any) -> Any:
@@ -122,11 +123,21 @@ def user_get(arguments: Sequence[str], options: Options) -> None:
         client.printer.show(responses.user(response, name))
         return
     write(f"User: {name}\n")
-    for role in response.roles:
-        write("\n")
-        client.printer.show(
-            responses.role(_call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=role)), role)
-        )
+    _print_roles(client, response.roles)
+
+
+def _print_roles(client: CommandClient, roles: Sequence[str]) -> None:
+    """Print the permissions of each role in order. The requests run concurrently."""
+    from concurrent.futures import ThreadPoolExecutor  # not needed by the other commands
+
+    with ThreadPoolExecutor(CONCURRENT_REQUESTS_MAX) as pool:
+        found = pool.map(lambda role: _call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=role)), roles)
+        try:
+            for role in roles:
+                write("\n")
+                client.printer.show(responses.role(next(found), role))
+        finally:
+            pool.shutdown(cancel_futures=True)
 
 
 def user_list(arguments: Sequence[str], options: Options) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -14,8 +15,10 @@ from etcdpy.client.paging import read_pages
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.client import command_errors, create_client, open_client, read_credentials
+from etcdpy.commands.ctl.mirror_writer import MirrorWriter
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.commands.ctl.watch_backlog import WatchBacklog
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
@@ -28,21 +31,25 @@ if TYPE_CHECKING:
 
 PAGE_KEYS: Final = 1000
 REPORT_SECONDS: Final = 30.0
+# Revisions are merged only if more than this many wait. Until then each gets its own, as with etcdctl.
+WAITING_REVISIONS_MAX: Final = 16
 
 
 class Mirror:
-    """Copies keys with a prefix from one cluster to another.
-
-    `copied` is the number of copied keys and events.
-    """
+    """Copies keys with a prefix from one cluster to another."""
 
     def __init__(
         self, source: CommandClient, target: CommandClient, prefixes: tuple[bytes, bytes], ops_max: int
     ) -> None:
-        self._source, self._target = source, target
+        self._source = source
         self._prefix, self._new_prefix = prefixes
         self._ops_max = max(ops_max, 1)
-        self.copied = 0
+        self._writer = MirrorWriter(target, self._ops_max)
+
+    @property
+    def copied(self) -> int:
+        """The number of copied keys and events."""
+        return self._writer.written
 
     @property
     def _range(self) -> tuple[bytes, bytes]:
@@ -59,10 +66,7 @@ class Mirror:
         with command_errors():
             for page in iterate_sync(read_pages(read, request)):
                 revision = revision or page.header.revision
-                for pair in page.kvs:
-                    put = pb.PutRequest(key=self._target_key(pair.key), value=pair.value)
-                    self._target.call(rpcs.PUT, put, no_timeout=True)
-                    self.copied += 1
+                self._writer.write([[self._put(pair)] for pair in page.kvs])
         return revision
 
     def follow(self, revision: int) -> None:
@@ -71,13 +75,21 @@ class Mirror:
         watch = ResumingWatch(
             self._source, pb.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
         )
-        with command_errors():
-            for response in watch.responses():
-                if response.canceled:
-                    text = TEXT_COMPACTED if response.compact_revision else printable(response.cancel_reason)
-                    raise CommandError(text)
-                for operations in self._transactions(response.events):
-                    self._target.call(rpcs.TXN, pb.TxnRequest(success=operations), no_timeout=True)
+        with command_errors(), closing(WatchBacklog(watch)) as backlog:
+            for responses in iter(backlog.take, []):
+                self._copy_events(event for response in responses for event in response.events)
+                if (last := responses[-1]).canceled:
+                    raise CommandError(
+                        TEXT_COMPACTED if last.compact_revision else printable(last.cancel_reason)
+                    )
+
+    def _copy_events(self, events: Iterable[kv.Event]) -> None:
+        groups = list(self._transactions(events))
+        if len(groups) > WAITING_REVISIONS_MAX:
+            self._writer.write(groups)
+            return
+        for group in groups:
+            self._writer.write([group])
 
     def _transactions(self, events: Iterable[kv.Event]) -> Iterator[list[pb.RequestOp]]:
         """Group events into transactions and yield the operations of each.
@@ -92,15 +104,18 @@ class Mirror:
                 batch = []
             revision = event.kv.mod_revision
             batch.append(self._operation(event))
-            self.copied += 1
         if batch:
             yield batch
 
     def _operation(self, event: kv.Event) -> pb.RequestOp:
-        key = self._target_key(event.kv.key)
         if event.type == kv.Event.DELETE:
-            return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
-        return pb.RequestOp(request_put=pb.PutRequest(key=key, value=event.kv.value))
+            return pb.RequestOp(
+                request_delete_range=pb.DeleteRangeRequest(key=self._target_key(event.kv.key))
+            )
+        return self._put(event.kv)
+
+    def _put(self, pair: kv.KeyValue) -> pb.RequestOp:
+        return pb.RequestOp(request_put=pb.PutRequest(key=self._target_key(pair.key), value=pair.value))
 
 
 def make_mirror(arguments: Sequence[str], options: Options) -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, PermissionDenied
 from etcdpy.client.sync_async import run_sync
+from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -27,8 +28,6 @@ OPERATIONS_MAX: Final = 4096
 SINGLE_BYTES_MAX: Final = 8 << 20
 # Size limit per transaction when several are needed, so that other clients' writes are not delayed for long.
 BYTES_MAX: Final = 1 << 20
-_TOO_MANY: Final = "too many operations"
-_TOO_LARGE: Final = ("request is too large", "message larger than max")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +47,6 @@ class Limits:
             count, total = count + 1, total + size
         if count:
             yield count
-
-
-def exceeds_limit(error: EtcdError) -> bool:
-    """Return whether a request was rejected for being too large or having too many operations."""
-    return any(text in error.text for text in (_TOO_MANY, *_TOO_LARGE))
 
 
 def find_limits(history: History, plan: Plan) -> Limits:
@@ -108,7 +102,10 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
     for count in limits.divide(plan.pending_sizes()):
         keys = [change.key for change in islice(changes, count)]
         if not may_write(keys):
-            return next((key for key in keys if not may_write([key])), keys[0])
+            while len(keys) > 1:
+                half = len(keys) // 2
+                keys = keys[half:] if may_write(keys[:half]) else keys[:half]
+            return keys[0]
     return None
 
 

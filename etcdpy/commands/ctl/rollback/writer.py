@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
-from etcdpy.commands.ctl.rollback.limits import Limits, exceeds_limit
+from etcdpy.client.transport.retry import exceeds_limit
+from etcdpy.commands.ctl.rollback.limits import Limits
 from etcdpy.commands.ctl.rollback.plan import Change, KeyState, WriteKind
 from etcdpy.commands.ctl.rollback.plan_watch import Attempt
 from etcdpy.commands.ctl.streams import RETRY_SECONDS

@@ -1,0 +1,77 @@
+"""Writes the changes of `make-mirror` to the destination, in order and with few round trips."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError
+from etcdpy.client.transport.retry import TEXT_TOO_MANY_OPERATIONS, exceeds_limit
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.ctl.client import CommandClient
+
+    # Operations that must be applied in one transaction.
+    Group = Sequence[pb.RequestOp]
+
+# Below a server's default request limit, and small enough not to delay other clients' writes for long.
+MERGED_BYTES_MAX: Final = 1 << 20
+
+
+class MirrorWriter:
+    """Merges consecutive groups of operations into transactions that the destination accepts.
+
+    Attributes:
+        written: the number of operations that the destination has applied.
+    """
+
+    def __init__(self, target: CommandClient, ops_max: int) -> None:
+        self.written = 0
+        self._target = target
+        self._ops_max = ops_max
+        self._bytes_max = MERGED_BYTES_MAX
+
+    def write(self, groups: Sequence[Group]) -> None:
+        """Apply the groups in order. Raises EtcdError."""
+        start = 0
+        while start < len(groups):
+            end = self._find_end(groups, start)
+            request = pb.TxnRequest(success=[one for group in groups[start:end] for one in group])
+            try:
+                self._send(request)
+            except EtcdError as error:
+                if end - start == 1 or error.maybe_applied or not exceeds_limit(error):
+                    raise
+                if TEXT_TOO_MANY_OPERATIONS in error.text:
+                    self._ops_max = len(request.success) // 2
+                else:
+                    self._bytes_max = sum(one.ByteSize() for one in request.success) // 2
+            else:
+                self.written += len(request.success)
+                start = end
+
+    def _find_end(self, groups: Sequence[Group], start: int) -> int:
+        """Return the index of the first group that does not fit into the transaction at `start`."""
+        keys: set[bytes] = set()
+        size = 0
+        for index in range(start, len(groups)):
+            group = groups[index]
+            added = {one.request_put.key or one.request_delete_range.key for one in group}
+            size += sum(one.ByteSize() for one in group)
+            is_full = len(keys) + len(group) > self._ops_max or size > self._bytes_max
+            # A transaction cannot write a key twice.
+            if index > start and (is_full or not keys.isdisjoint(added)):
+                return index
+            keys |= added
+        return len(groups)
+
+    def _send(self, request: pb.TxnRequest) -> None:
+        first = request.success[0]
+        # The largest value that fits into a put does not fit into a transaction.
+        if len(request.success) == 1 and first.HasField("request_put"):
+            self._target.try_call(rpcs.PUT, first.request_put, no_timeout=True)
+        else:
+            self._target.try_call(rpcs.TXN, request, no_timeout=True)

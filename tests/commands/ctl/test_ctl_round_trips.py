@@ -1,0 +1,169 @@
+"""Commands that work through many keys or roles do not wait for a round trip for each."""
+
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy.client import op, prefix, rpcs
+from etcdpy.client.errors import TEXT_COMPACTED, Code, PermissionDenied
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.parser import parse
+from etcdpy.commands.ctl import mirror, watch_backlog
+from etcdpy.commands.ctl.client import CommandClient, open_client
+from etcdpy.commands.ctl.main import ROOT, main
+from etcdpy.commands.ctl.rollback import limits
+from etcdpy.proto import kv_pb2
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.testing.servers import Servers
+
+pytestmark = pytest.mark.cluster
+
+WAIT_S = 30
+OPERATIONS_MAX, REQUEST_BYTES = 100, 20_000
+
+
+@pytest.fixture(scope="module")
+def server():
+    flags = (f"--max-txn-ops={OPERATIONS_MAX}", f"--max-request-bytes={REQUEST_BYTES}")
+    with Servers() as servers, servers.single(*flags) as started:
+        yield started
+
+
+@pytest.fixture
+def client(server):
+    with server.client(timeout=WAIT_S) as connected:
+        connected.delete(prefix(""))
+        yield connected
+
+
+@pytest.fixture
+def copier(server):
+    """A mirror from `a/` to `b/` on one server, which allows fewer operations than the mirror expects."""
+    connection = open_client(parse(ROOT, [f"--endpoints={server.endpoint}", "make-mirror", "x"]).options)
+    yield mirror.Mirror(connection, connection, (b"a/", b"b/"), 128)
+    connection.close()
+
+
+def event(revision, key, value=None):
+    kind = kv_pb2.Event.DELETE if value is None else kv_pb2.Event.PUT
+    return kv_pb2.Event(type=kind, kv={"key": key, "value": value, "mod_revision": revision})
+
+
+def follow(copier, client, monkeypatch, events):
+    """Mirror events that arrive one by one during the first write. Return the destination's events."""
+    has_read_all, write = threading.Event(), copier._writer.write
+
+    def responses():
+        yield from (pb.WatchResponse(events=revision) for revision in events)
+        yield pb.WatchResponse(canceled=True, compact_revision=1)
+        has_read_all.set()
+
+    def write_late(groups):
+        assert has_read_all.wait(WAIT_S)
+        write(groups)
+
+    watch = SimpleNamespace(responses=responses, close=lambda: None)
+    monkeypatch.setattr(mirror, "ResumingWatch", lambda *_: watch)
+    monkeypatch.setattr(copier._writer, "write", write_late)
+    with client.watch(prefix("b/")) as copied:
+        with pytest.raises(CommandError, match=TEXT_COMPACTED):
+            copier.follow(1)
+        client.put("b/end", "")
+        return list(iter(lambda: None if (one := next(copied)).key == b"b/end" else one, None))
+
+
+@pytest.mark.parametrize(("value_bytes", "revisions_max"), [(1, 5), (1000, 25)])
+def test_mirror_copies_keys_in_transactions_that_the_destination_accepts(
+    copier, client, value_bytes, revisions_max
+):
+    pairs = {b"%03d" % number: bytes(value_bytes) for number in range(250)}
+    pairs[b"largest"] = bytes(REQUEST_BYTES - 50)
+    puts = [op.put(b"a/" + key, value) for key, value in pairs.items()]
+    for first in range(0, len(puts), 10):
+        client.txn(then=puts[first : first + 10])
+    before = copier.copy_all()
+    copied = client.namespace("b/").get(prefix(""))
+    assert ({kv.key: kv.value for kv in copied}, copier.copied) == (pairs, len(pairs))
+    assert copied.header.revision - before <= revisions_max
+
+
+def test_mirror_merges_the_revisions_of_a_backlog_in_order(copier, client, monkeypatch):
+    events = [[event(number, b"a/%d%c" % (number, end), b"1") for end in b"xyz"] for number in range(1, 101)]
+    events += [[event(101, b"a/100x", b"2")], [event(102, b"a/100x")], [event(103, b"a/100x", b"3")]]
+    found = follow(copier, client, monkeypatch, events)
+    expected = [one.kv for revision in events for one in revision]
+    assert [(one.key[2:], one.value or b"") for one in found] == [(kv.key[2:], kv.value) for kv in expected]
+    # No revision of the source is split.
+    assert len({(kv.mod_revision, one.revision) for kv, one in zip(expected, found, strict=True)}) == len(
+        events
+    )
+    assert len({one.revision for one in found}) <= mirror.WAITING_REVISIONS_MAX + 10
+
+
+def test_mirror_without_a_backlog_keeps_the_revisions_apart(copier, client, monkeypatch):
+    found = follow(
+        copier, client, monkeypatch, [[event(number, b"a/%d" % number, b"")] for number in (1, 2, 3)]
+    )
+    assert len({one.revision for one in found}) == 3
+
+
+def test_backlog_is_bounded_and_ends_with_the_error_of_its_watch(monkeypatch):
+    monkeypatch.setattr(watch_backlog, "BACKLOG_BYTES_MAX", 0)
+
+    def responses():
+        yield from (pb.WatchResponse(watch_id=number) for number in range(1, 50))
+        raise PermissionDenied("denied", Code.PERMISSION_DENIED)
+
+    backlog = watch_backlog.WatchBacklog(SimpleNamespace(responses=responses))
+    assert [[one.watch_id for one in backlog.take()] for _ in range(49)] == [[n] for n in range(1, 50)]
+    with pytest.raises(PermissionDenied):
+        backlog.take()
+
+
+def test_roles_of_a_user_are_requested_together_and_printed_in_order(server, client, monkeypatch, capfd):
+    roles = [f"role{number}" for number in range(8)]
+    client.user_add("user", None)
+    for role in roles:
+        client.role_add(role)
+        client.user_grant_role("user", role)
+    all_requested, call = threading.Barrier(len(roles), timeout=WAIT_S), CommandClient.try_call
+
+    def hold(connection, rpc, request, **options):
+        if rpc is rpcs.ROLE_GET:
+            all_requested.wait()
+        return call(connection, rpc, request, **options)
+
+    monkeypatch.setattr(CommandClient, "try_call", hold)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    assert main([f"--endpoints={server.endpoint}", "user", "get", "user", "--detail"]) == 0
+    lines = capfd.readouterr().out.splitlines()
+    assert [line.removeprefix("Role ") for line in lines if line.startswith("Role ")] == roles
+
+
+def test_rollback_finds_a_forbidden_key_by_bisection(monkeypatch):
+    keys, probes = [b"%03d" % number for number in range(128)], []
+
+    def send(_history, request):
+        probes.append(request)
+        deletions = [one.request_delete_range for one in request.success]
+        if any(one.range_end or one.key in (b"100", b"120") for one in deletions):
+            raise PermissionDenied("denied", Code.PERMISSION_DENIED)
+
+    plan = SimpleNamespace(
+        pending_bounds=lambda: (keys[0], keys[-1]),
+        pending=lambda: (SimpleNamespace(key=key) for key in keys),
+        pending_sizes=lambda: [1] * len(keys),
+    )
+    monkeypatch.setattr(limits, "_send", send)
+    assert limits.find_forbidden_key(None, plan, limits.Limits(128, 1000)) == b"100"
+    assert len(probes) == 2 + 7
+
+
+def test_watch_ends_at_a_response_above_the_limit(server, client, monkeypatch, capfd):
+    revision = client.put("k", bytes(3000)).header.revision
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    assert main(
+        [f"--endpoints={server.endpoint}", "--max-recv-bytes=2000", "watch", "k", f"--rev={revision}"]
+    )
+    assert "received message larger than max" in capfd.readouterr().err
