@@ -11,7 +11,14 @@ import pytest
 from etcdpy.client import AsyncClient, Client, lease_stream, prefix
 from etcdpy.client.transport import retry
 from tests.client.blocking_adapter import BlockingAdapter
-from tests.client.intermediaries import LIMITS, PROXIES, VIA, ServersVia, instrument_grpc
+from tests.client.intermediaries import (
+    LIMITS,
+    PROXIES,
+    VIA,
+    ServersVia,
+    instrument_grpc,
+    route_through_relays,
+)
 from tests.client.lease_clock import LeaseClock
 from tests.client.loop_thread import connector
 
@@ -24,6 +31,8 @@ if TYPE_CHECKING:
 
 if VIA == "opentelemetry":
     instrument_grpc()
+elif VIA == "latency":
+    route_through_relays()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

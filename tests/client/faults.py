@@ -24,6 +24,7 @@ from signal import SIGCONT, SIGSTOP
 
 from etcdpy.client import CompactedError, prefix
 from etcdpy.testing.ports import free_ports
+from tests.client.intermediaries import DELAY_S
 from tests.operations.doctor.relay import Relay
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
@@ -60,6 +61,7 @@ class FaultyCluster:
                 stack.enter_context(Relay(port, member.client_port))
                 for port, member in zip(free_ports(3), self.cluster.members, strict=True)
             ]
+            self._restore_connections()
             self.client = stack.enter_context(self.cluster.client(timeout=30))
             self._watch = self.client.watch(prefix(""), start_revision=1)
             recorder = threading.Thread(target=lambda: self.events.extend(self._watch), daemon=True)
@@ -142,8 +144,11 @@ class FaultyCluster:
         time.sleep(CUT_S)
         if compact:
             self._compact_recorded()
+        self._restore_connections()
+
+    def _restore_connections(self):
         for relay in self._relays:
-            relay.delay_s = lambda _: 0
+            relay.delay_s = lambda _: DELAY_S
 
     def compact(self):
         """Compact while the clients are cut off, so that their watches cannot continue."""

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.client import Client, NotSent, PermissionDenied, Tls, Unavailable, prefix
+from tests.client.intermediaries import with_latency
 from tests.support.pki import Authority
 from tests.support.server import Server
 
@@ -57,7 +58,7 @@ def tls_server(
 ) -> Iterator[TlsServer]:
     kind: Kind = request.getfixturevalue(request.param)
     secured = make_tls_server(kind, tmp_path_factory.mktemp(kind.name))
-    with secured.server:
+    with secured.server, with_latency([secured.server.client_port]):
         yield secured
 
 
@@ -70,7 +71,11 @@ def mutual_tls_server(
     secured = make_tls_server(
         kind, tmp_path_factory.mktemp(kind.name), "--trusted-ca-file={ca}", "--client-cert-auth"
     )
-    with secured.server, Client(secured.endpoint, tls=secured.tls("root")) as root:
+    with (
+        secured.server,
+        with_latency([secured.server.client_port]),
+        Client(secured.endpoint, tls=secured.tls("root")) as root,
+    ):
         root.user_add("root", None)
         root.user_grant_role("root", "root")
         root.user_add("alice", None)

@@ -1,4 +1,4 @@
-"""The client behind etcd's proxies and under tracing: a few of its tests, or with `-m slow` all of them."""
+"""The client behind etcd's proxies, with latency and under tracing: a few tests, or with `-m slow` all."""
 
 from __future__ import annotations
 
@@ -68,6 +68,21 @@ def test_whole_suite(via):
     """Except for the tests on real etcd, and those whose clients are other programs."""
     others = "reference or intermediaries or manual_types or _faults or discovery_go"
     run_tests(via, ".", "-n", "3", "--dist", "loadfile", "--timeout=60", "-k", f"not ({others})")
+
+
+@pytest.mark.external
+def test_telling_tests_with_latency():
+    names = "token_is_lost or lease_is_renewed_until or concurrent_renewals or revision_above_a_limit"
+    files = ("test_client_auth.py", "test_client_lease.py", "test_many_items.py", "test_large_revisions.py")
+    run_tests("latency", *files, "-k", names)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(1800)
+def test_whole_suite_with_latency():
+    """On etcdpy and on etcd."""
+    run_tests("latency", ".", "-n", "2", "--timeout=120", "-k", "not (intermediaries or manual_types)")
 
 
 def test_watches_behind_the_grpc_proxy_get_their_own_events(
