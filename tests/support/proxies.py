@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Self
 
+from etcdpy.testing.ports import free_ports
+from tests.operations.doctor.relay import Relay
 from tests.support.server import Server
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
+    from types import TracebackType
 
     from tests.support.programs import Kind
 
@@ -37,10 +41,36 @@ class Gateway(_Proxy):
 
 
 class GrpcProxy(_Proxy):
-    """A proxy that forwards calls."""
+    """A proxy that forwards calls.
+
+    Attributes:
+        round_trip_s: if set before the `with` block, a relay on loopback delays the bytes to each endpoint.
+    """
 
     name = "grpc-proxy"
     ready_line = "started gRPC proxy"
+    round_trip_s = 0.0
+
+    def __enter__(self) -> Self:
+        with ExitStack() as relays:
+            if self.round_trip_s:
+                self._endpoints = [self._delay(endpoint, relays) for endpoint in self._endpoints]
+            self.start()
+            self._relays = relays.pop_all()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        with self._relays:
+            self.kill()
+
+    def _delay(self, endpoint: str, relays: ExitStack) -> str:
+        """Start a relay to an endpoint, and return the relay's endpoint."""
+        host, _, port = endpoint.rpartition(":")
+        relay = Relay(free_ports(1)[0], int(port))
+        relay.delay_s = lambda _: self.round_trip_s / 2
+        return f"{host}:{relays.enter_context(relay).port}"
 
     def _arguments(self) -> list[str]:
         return [*super()._arguments(), f"--advertise-client-url={self.endpoint}"]

@@ -39,29 +39,15 @@ WATCHERS = 1000
 STREAMS = 20
 
 
-@pytest.fixture
-def server(candidate: Kind, tmp_path: Path) -> Iterator[Server]:
-    with Server(candidate, tmp_path / "server", ("--bcrypt-cost=4",)) as running:
-        yield running
-
-
-@pytest.fixture
-def proxy(candidate: Kind, server: Server, tmp_path: Path) -> Iterator[GrpcProxy]:
-    with GrpcProxy(candidate, tmp_path / "proxy", [server.endpoint]) as running:
-        yield running
-
-
 # The same responses as without a proxy, and as through etcd's.
 
 
-@pytest.mark.parametrize("behind", ["etcd", "etcdpy"])
 def test_responses_through_the_proxy_are_those_of_a_member(
-    reference: Kind, candidate: Kind, seed: int, tmp_path: Path, behind: str
+    reference: Kind, candidate: Kind, seed: int, tmp_path: Path, either_kind: Kind
 ) -> None:
-    kind = reference if behind == "etcd" else candidate
     with (
         Server(reference, tmp_path / "reference") as direct,
-        Server(kind, tmp_path / "behind") as member,
+        Server(either_kind, tmp_path / "behind") as member,
         GrpcProxy(candidate, tmp_path / "proxy", [member.endpoint]) as proxy,
         closing(DifferentialRun(direct, proxy, seed)) as run,
     ):
@@ -76,17 +62,15 @@ def operations(request: Message) -> Iterator[pb.RequestOp]:
             yield from operations(operation.request_txn)
 
 
-@pytest.mark.parametrize("behind", ["etcd", "etcdpy"])
 def test_responses_are_those_of_etcds_proxy(
-    reference: Kind, candidate: Kind, seed: int, tmp_path: Path, behind: str
+    reference: Kind, candidate: Kind, seed: int, tmp_path: Path, either_kind: Kind
 ) -> None:
     """Only the status codes of errors differ: etcd's proxy replaces most of them by UNKNOWN."""
-    member_kind = reference if behind == "etcd" else candidate
     sequence = Sequence(random.Random(seed))
     with ExitStack() as stack:
         clients = []
         for kind, name in ((reference, "left"), (candidate, "right")):
-            member = stack.enter_context(Server(member_kind, tmp_path / name))
+            member = stack.enter_context(Server(either_kind, tmp_path / name))
             proxy = stack.enter_context(GrpcProxy(kind, tmp_path / f"{name}-proxy", [member.endpoint]))
             clients.append(stack.enter_context(Client(proxy.endpoint)))
         left, right = clients
@@ -172,7 +156,7 @@ def test_a_thousand_watchers_of_a_key_cost_the_cluster_one_watch(server: Server,
 
 
 def test_a_slow_client_gets_every_event_and_delays_no_other(server: Server, proxy: GrpcProxy) -> None:
-    count, value = 200, bytes(100_000)
+    count, value = 200, bytes(300_000)
     with (
         EtcdClient(proxy.endpoint) as slow,
         EtcdClient(proxy.endpoint) as fast,
@@ -188,9 +172,9 @@ def test_a_slow_client_gets_every_event_and_delays_no_other(server: Server, prox
         assert [next(unread).revision for _ in range(count)] == seen
 
 
-def test_a_watch_continues_when_its_member_fails(candidate: Kind, tmp_path: Path) -> None:
+def test_a_watch_continues_when_its_member_fails(candidate: Kind, member_kind: Kind, tmp_path: Path) -> None:
     with (
-        MixedCluster(tmp_path, [candidate] * 3) as cluster,
+        MixedCluster(tmp_path, [member_kind] * 3) as cluster,
         GrpcProxy(candidate, tmp_path / "proxy", [one.endpoint for one in cluster.members]) as proxy,
         EtcdClient(proxy.endpoint) as client,
         client.watch(prefix("")) as watch,
@@ -202,9 +186,11 @@ def test_a_watch_continues_when_its_member_fails(candidate: Kind, tmp_path: Path
         assert next(watch).value == b"2"
 
 
-def test_watches_that_require_a_leader_end_without_one(candidate: Kind, tmp_path: Path) -> None:
+def test_watches_that_require_a_leader_end_without_one(
+    candidate: Kind, member_kind: Kind, tmp_path: Path
+) -> None:
     with (
-        MixedCluster(tmp_path, [candidate] * 3) as cluster,
+        MixedCluster(tmp_path, [member_kind] * 3) as cluster,
         GrpcProxy(candidate, tmp_path / "proxy", [one.endpoint for one in cluster.members]) as proxy,
         Client(proxy.endpoint) as client,
     ):
@@ -270,10 +256,10 @@ def test_a_namespace_separates_the_keys(candidate: Kind, server: Server, tmp_pat
         assert outside.get("other").value == b"1"
 
 
-def test_tls_on_both_sides(candidate: Kind, tmp_path: Path) -> None:
+def test_tls_on_both_sides(candidate: Kind, member_kind: Kind, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     identity, client = authority.server(), authority.client("")
-    member = Server(candidate, tmp_path / "server")
+    member = Server(member_kind, tmp_path / "server")
     member.flags = (
         f"--listen-client-urls=https://{member.endpoint}",
         f"--advertise-client-urls=https://{member.endpoint}",
