@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import sys
+from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.backpressure import Need
-from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.services.watch import (
     DUPLICATE_ID,
@@ -15,30 +18,35 @@ from etcdpy.api.rpc.services.watch import (
     PENDING_BYTES_MAX,
     fragments,
 )
-from etcdpy.client.errors import CompactedError, WatchEnded
+from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied, WatchEnded
+from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.commands.proxy.grpc.cluster import rpc_error
-from etcdpy.proto import kv_pb2 as kv
+from etcdpy.commands.proxy.grpc.watches import Selection
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.client.errors import EtcdError
     from etcdpy.commands.proxy.grpc.cluster import ClusterClient
-    from etcdpy.commands.proxy.grpc.watches import EncodedEvents, JoinedWatches
+    from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
+    from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 
 # Larger responses are fragmented if the client requests it. The size matches a member's default limit.
 FRAGMENT_BYTES: Final = 1536 * 1024 + GRPC_OVERHEAD_BYTES
-UNWANTED_TYPES: Final = {
-    pb.WatchCreateRequest.NOPUT: kv.Event.PUT,
-    pb.WatchCreateRequest.NODELETE: kv.Event.DELETE,
-}
+FILTERS: Final = frozenset({pb.WatchCreateRequest.NOPUT, pb.WatchCreateRequest.NODELETE})
+# Reading from a client pauses at this many unanswered requests.
+QUEUED_REQUESTS_MAX: Final = 1024
+# The text must not name the token's error. A client without a password would treat that as permanent.
+LOG_IN_AGAIN: Final = RpcError(
+    Code.UNAVAILABLE, "grpc-proxy: the cluster no longer accepts the credentials of this watch stream"
+)
 
 
 class ClientWatches:
     """All watches on one client's Watch stream.
 
-    The next request is read only after the cluster has answered the previous create request. This keeps
-    responses in order, and ensures that a watch is created before it can be cancelled.
+    A create request goes to the cluster at once. But all requests take effect in order, each after the
+    cluster has answered the earlier ones. Clients match `created` responses by their order, a refused watch
+    uses no ID, and a watch must be created before it can be cancelled.
     """
 
     def __init__(self, call: Call, cluster: ClusterClient, joined: JoinedWatches) -> None:
@@ -49,9 +57,14 @@ class ClientWatches:
         self._next_id = 0
         self._slow: list[ClientWatch] = []
         self._has_waited = False
+        self._accepted: pb.ResponseHeader | None = None
+        self._queue: deque[ClientWatch | pb.WatchCancelRequest | pb.WatchProgressRequest] = deque()
+        self._fetching_header: asyncio.Task[None] | None = None
         self._unreported: set[ClientWatch] = set()
-        """Watches that have not reported progress since the client's last progress request."""
-        self._creating: ClientWatch | None = None
+        """The watches that the next progress response waits for."""
+        self._has_progress_request = False
+        """Whether a progress request has arrived since `_unreported` was filled."""
+        self._is_progress_scheduled = False
         call.on_message = self._on_message
         call.on_cancel = self._close
         call.on_writable = self._on_writable
@@ -67,60 +80,73 @@ class ClientWatches:
             return
         match request.WhichOneof("request_union"):
             case "create_request":
-                self._create(request.create_request)
-            case "cancel_request":
-                self._cancel(request.cancel_request.watch_id)
+                watcher = ClientWatch(self, request.create_request)
+                self._queue.append(watcher)
+                self.joined.add(watcher)
+            case "cancel_request":  # a copy, because the message may have large unknown fields
+                self._queue.append(pb.WatchCancelRequest(watch_id=request.cancel_request.watch_id))
             case "progress_request":
-                self._request_progress()
+                self._queue.append(pb.WatchProgressRequest())
             case _:
                 pass
-        if self._creating is not None or self.call.pending_bytes > PENDING_BYTES_MAX:
+        self._answer_queued()
+        if self._is_full():
             self.call.pause_reading()
 
-    def _create(self, request: pb.WatchCreateRequest) -> None:
-        watch_id = request.watch_id
-        if not watch_id:
+    def _is_full(self) -> bool:
+        # Without the cluster's revision, every start revision looks like a future one and needs a stream.
+        limit = QUEUED_REQUESTS_MAX if self.cluster.has_header else 1
+        return len(self._queue) >= limit or self.call.pending_bytes > PENDING_BYTES_MAX
+
+    def advance(self) -> None:
+        """Answer the requests that no longer wait for the cluster, and read further ones."""
+        self._answer_queued()
+        if not self._is_full():
+            self.call.resume_reading()
+
+    def _answer_queued(self) -> None:
+        queue = self._queue
+        while queue and self._is_ready(queue[0]):
+            request = queue.popleft()
+            if isinstance(request, ClientWatch):
+                self._answer_creation(request)
+            elif isinstance(request, pb.WatchCancelRequest):
+                self._cancel(request.watch_id)
+            else:
+                self._on_progress_request()
+
+    def _is_ready(self, request: ClientWatch | pb.WatchCancelRequest | pb.WatchProgressRequest) -> bool:
+        if isinstance(request, ClientWatch):
+            return request.is_accepted or request.error is not None
+        if isinstance(request, pb.WatchCancelRequest) or self.cluster.has_header:
+            return True
+        if self._fetching_header is None:
+            self._fetching_header = asyncio.get_running_loop().create_task(self._fetch_header())
+            self._fetching_header.add_done_callback(lambda _: self.advance())
+        return self._fetching_header.done()
+
+    async def _fetch_header(self) -> None:
+        with contextlib.suppress(EtcdError):
+            await self.cluster.fetch_header(None)
+
+    def _answer_creation(self, watcher: ClientWatch) -> None:
+        if not watcher.is_accepted:
+            assert watcher.error is not None, "the cluster has not answered"
+            self._refuse(cancel_reason(watcher.error))
+            return
+        if not watcher.watch_id:
             while self._next_id in self._watchers:
                 self._next_id += 1
-            watch_id = self._next_id
+            watcher.watch_id = self._next_id
             self._next_id += 1
-        self._creating = ClientWatch(self, watch_id, request)
-        self.joined.add(self._creating)
-
-    def _request_progress(self) -> None:
-        self._unreported = {watcher for watcher in self._watchers.values() if watcher.is_open}
-        if self._unreported:
-            self.joined.request_progress(self._unreported)
-        else:
-            self.send(pb.WatchResponse(header=self.cluster.header, watch_id=INVALID_WATCH_ID))
-
-    def _cancel(self, watch_id: int) -> None:
-        watcher = self._watchers.pop(watch_id, None)
-        if watcher is not None:
+        elif watcher.watch_id in self._watchers:
             self.joined.remove(watcher)
-            self.send(pb.WatchResponse(header=self.cluster.header, watch_id=watch_id, canceled=True))
-            self.report(watcher)
-
-    # Responses.
-
-    def send(self, response: pb.WatchResponse) -> None:
-        """Send a response without events."""
-        self.call.send(response.SerializeToString())
-
-    def created(self, watcher: ClientWatch) -> None:
-        """Respond to a create request that the cluster has accepted."""
-        if watcher.watch_id in self._watchers:
-            self.joined.remove(watcher)
-            self.refuse(DUPLICATE_ID, watcher.watch_id)
+            self._refuse(DUPLICATE_ID)
             return
         self._watchers[watcher.watch_id] = watcher
-        self.send(pb.WatchResponse(header=watcher.header, watch_id=watcher.watch_id, created=True))
-        self._read_next()
+        watcher.open()
 
-    def refuse(self, reason: str, watch_id: int) -> None:
-        """Send the response for a rejected create request, and free its watch ID for reuse."""
-        if self._next_id == watch_id + 1:
-            self._next_id = watch_id
+    def _refuse(self, reason: str) -> None:
         self.send(
             pb.WatchResponse(
                 header=self.cluster.header,
@@ -130,20 +156,83 @@ class ClientWatches:
                 cancel_reason=reason,
             )
         )
-        self._read_next()
 
-    def _read_next(self) -> None:
-        self._creating = None
-        if self.call.pending_bytes <= PENDING_BYTES_MAX:
-            self.call.resume_reading()
+    def _cancel(self, watch_id: int) -> None:
+        watcher = self._watchers.pop(watch_id, None)
+        if watcher is not None:
+            self.joined.remove(watcher)
+            self.send(pb.WatchResponse(header=self.cluster.header, watch_id=watch_id, canceled=True))
+            self.report(watcher)
+
+    # Progress.
+
+    def _on_progress_request(self) -> None:
+        if not self._watchers:
+            self.send(pb.WatchResponse(header=self.cluster.header, watch_id=INVALID_WATCH_ID))
+            return
+        self._has_progress_request = True
+        if not self._is_progress_scheduled:  # a burst of requests needs only one pass over the watches
+            self._is_progress_scheduled = True
+            asyncio.get_running_loop().call_soon(self._start_progress)
+
+    def _start_progress(self) -> None:
+        self._is_progress_scheduled = False
+        if self._unreported:
+            # A member drops a request while any watch lags, so the earlier one may never be answered.
+            self.joined.request_progress(self._unreported)
+        elif self._has_progress_request:
+            self._has_progress_request = False
+            self._await_progress({watcher for watcher in self._watchers.values() if watcher.is_open})
+
+    def _await_progress(self, watchers: set[ClientWatch]) -> None:
+        self._unreported = watchers
+        for watcher in watchers:
+            watcher.awaits_progress, watcher.is_progress_due = True, False
+        if watchers:
+            self.joined.request_progress(watchers)
+        else:
+            self._answer_progress()
 
     def report(self, watcher: ClientWatch) -> None:
         """Record that a watch has reported progress or ended. After the last watch, reply to the client."""
         if watcher in self._unreported:
             self._unreported.remove(watcher)
-            if not self._unreported and self._watchers:
-                slowest = min(self._watchers.values(), key=lambda one: one.header.revision)
-                self.send(pb.WatchResponse(header=slowest.header, watch_id=INVALID_WATCH_ID))
+            watcher.awaits_progress = watcher.is_progress_due = False
+            if not self._unreported:
+                self._answer_progress()
+
+    def _answer_progress(self) -> None:
+        """Send a revision that every watch has reached and none has passed.
+
+        Clients resume all their watches after that revision, so any other would lose or repeat events.
+        """
+        watchers = [watcher for watcher in self._watchers.values() if watcher.is_open]
+        newest = max((min(one.next_revision - 1, one.header.revision) for one in watchers), default=0)
+        if lagging := {watcher for watcher in watchers if watcher.header.revision < newest}:
+            self._await_progress(lagging)
+            return
+        headers = (watcher.header for watcher in watchers)
+        header = min(headers, key=lambda one: one.revision, default=self.cluster.header)
+        self.send(pb.WatchResponse(header=header, watch_id=INVALID_WATCH_ID))
+        self._start_progress()
+
+    # Responses.
+
+    def send(self, response: pb.WatchResponse) -> None:
+        """Send a response without events."""
+        self.call.send(response.SerializeToString())
+
+    def accepts(self, header: pb.ResponseHeader) -> bool:
+        """Return whether the client reads fast enough for the events of the response with this header.
+
+        A paused watch has to fetch its events from the cluster again. So unlike a member, the proxy buffers
+        events while it has memory, and gives a response to all watches of the stream, which share its bytes.
+        """
+        call = self.call
+        if header is self._accepted or call.pending_bytes <= PENDING_BYTES_MAX or call.client.may_buffer:
+            self._accepted = header
+            return True
+        return False
 
     def pause(self, watcher: ClientWatch) -> None:
         """Pause a watch until the client has read its pending responses."""
@@ -163,8 +252,7 @@ class ClientWatches:
     # Transport callbacks.
 
     def _on_writable(self) -> None:
-        if self._creating is None:
-            self.call.resume_reading()
+        self.advance()
         self._continue_paused()
 
     def _continue_paused(self) -> None:
@@ -176,8 +264,11 @@ class ClientWatches:
 
     def _close(self) -> None:
         watchers, self._watchers = list(self._watchers.values()), {}
-        if self._creating is not None:
-            watchers.append(self._creating)
+        watchers += (request for request in self._queue if isinstance(request, ClientWatch))
+        self._queue.clear()
+        self._unreported = set()
+        if self._fetching_header is not None:
+            self._fetching_header.cancel()
         for watcher in watchers:
             self.joined.remove(watcher)
 
@@ -187,34 +278,53 @@ class ClientWatch:
 
     Attributes:
         header: the header of the latest response. All events up to its revision have been sent.
-        is_open: whether more events can follow. A closed watch keeps its ID until the client cancels it.
+        is_accepted: whether the cluster has created the watch.
+        is_open: whether the client knows the watch, and more events can follow. A closed watch keeps its ID
+            until the client cancels it.
+        error: the reason why the cluster has rejected or ended the watch.
     """
 
-    def __init__(self, watches: ClientWatches, watch_id: int, request: pb.WatchCreateRequest) -> None:
-        self.keys = watches.joined.namespace.enter_range(request.key, request.range_end)
+    def __init__(self, watches: ClientWatches, request: pb.WatchCreateRequest) -> None:
+        key, range_end = watches.joined.namespace.enter_range(request.key, request.range_end)
+        self.selection = Selection(key, range_end, request.prev_kv, FILTERS.intersection(request.filters))
         self.stream = watches.cluster.watch_stream_for(watches.call, request.start_revision)
         self.next_revision = request.start_revision
-        self.watch_id = watch_id
+        self.watch_id = request.watch_id
         self.header = pb.ResponseHeader()
-        self.is_open = False
+        self.is_accepted = self.is_open = False
+        self.error: EtcdError | None = None
+        self.awaits_progress = self.is_progress_due = False
+        self._has_missed_events = False
         self._watches = watches
         self._request = request
-        self._unwanted = frozenset(UNWANTED_TYPES[one] for one in request.filters if one in UNWANTED_TYPES)
 
     def created(self, header: pb.ResponseHeader) -> None:
-        """Send the `created` response, unless this is an existing watch resuming on a new cluster watch."""
-        if not self.is_open:
-            self.is_open = True
-            self.header = header
-            self._watches.created(self)
+        """Queue the `created` response, unless this is an existing watch resuming on a new cluster watch."""
+        if not self.is_accepted:
+            self.is_accepted = True
+            self.header.CopyFrom(header)
+            self._watches.advance()
+
+    def open(self) -> None:
+        """Send the `created` response, and catch up on what happened while it waited for earlier ones."""
+        self.is_open = True
+        self._send(created=True)
+        self.header.revision = min(self.header.revision, self.next_revision - 1)
+        if self.error is not None:
+            self.ended(self.error)
+        elif self._has_missed_events:
+            self._watches.joined.add(self)
 
     def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
         """Send events. If the client is slow or memory is low, pause the watch and return False."""
+        if not self.is_open:
+            self._has_missed_events = True
+            return False
         call = self._watches.call
-        if call.pending_bytes > PENDING_BYTES_MAX:
+        if not self._watches.accepts(header):
             self._watches.pause(self)
             return False
-        wanted = events.fields(self.next_revision, prev_kv=self._request.prev_kv, unwanted=self._unwanted)
+        wanted = events.blocks(self.next_revision)
         if wanted and call.client.shared.is_short and not self._watches.has_memory(wanted):
             self._watches.pause(self)
             return False
@@ -226,29 +336,43 @@ class ClientWatch:
                 call.send_parts(parts)
         return True
 
+    def progress_requested(self) -> None:
+        """Let the next progress notification answer the client's request."""
+        self.is_progress_due = self.awaits_progress
+
     def progress(self, header: pb.ResponseHeader) -> None:
         """Record the watch's progress, and send a progress notification if the client requested one."""
-        if header.revision < self.header.revision:
-            return  # the shared cluster watch still lags behind this watch
+        if not self.is_open or header.revision < self.header.revision:
+            return  # the client does not know the watch yet, or the shared cluster watch lags behind it
         self.header = header
         if self._request.progress_notify:
             self._send()
-        self._watches.report(self)
+        if self.is_progress_due:
+            self._watches.report(self)
 
     def ended(self, error: EtcdError) -> None:
         """Notify the client that the cluster has rejected or ended the watch."""
-        reason = error.text if isinstance(error, WatchEnded) else str(rpc_error(error))
+        self.error = error
         was_open, self.is_open = self.is_open, False
         if not was_open:
-            self._watches.refuse(reason, self.watch_id)
+            self._watches.advance()
+        elif is_token_refused(error) or isinstance(error, PermissionDenied):
+            # The watch had to be created again, with a token that may have expired since. A client gets a new
+            # token only for a new stream. etcd 3.5 reports an unknown token as "permission denied".
+            self._watches.call.abort(LOG_IN_AGAIN)
         elif isinstance(error, CompactedError) and error.compact_revision:
             response = pb.WatchResponse(header=self.header, watch_id=self.watch_id, canceled=True)
             response.header.ClearField("revision")  # as in etcd
             response.compact_revision = error.compact_revision
             self._watches.send(response)
         else:
-            self._send(canceled=True, cancel_reason=reason)
+            self._send(canceled=True, cancel_reason=cancel_reason(error))
         self._watches.report(self)
 
     def _send(self, **fields: Any) -> None:
         self._watches.send(pb.WatchResponse(header=self.header, watch_id=self.watch_id, **fields))
+
+
+def cancel_reason(error: EtcdError) -> str:
+    """Return the text with which a member reports this error in a watch response."""
+    return error.text if isinstance(error, WatchEnded) else str(rpc_error(error))

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.client import AsyncClient
-from etcdpy.client.watch.stream import WatchStream
+from etcdpy.client import AsyncClient, rpcs
+from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.client.errors import EtcdError
     from etcdpy.client.settings import Settings
@@ -19,6 +22,12 @@ if TYPE_CHECKING:
 # Metadata keys that carry an auth token. A JWT may be sent in `authorization`.
 TOKENS: Final = ("token", "authorization")
 FORWARDED_METADATA: Final = (*TOKENS, "hasleader")
+# The timeout for RPCs without a deadline. It is longer than etcd's own timeouts.
+TIMEOUT_S: Final = 15.0
+# RPCs that can run indefinitely and so get no default timeout.
+WITHOUT_TIMEOUT: Final = frozenset(
+    {rpcs.LOCK, rpcs.CAMPAIGN, rpcs.COMPACT, rpcs.DEFRAGMENT, rpcs.HASH, rpcs.HASH_KV, rpcs.MOVE_LEADER}
+)
 
 
 class ClusterClient(AsyncClient):
@@ -31,30 +40,58 @@ class ClusterClient(AsyncClient):
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings=settings)
         self.header = pb.ResponseHeader()
-        self._watch_streams: WeakValueDictionary[object, WatchStream] = WeakValueDictionary()
+        self._watch_streams: WeakValueDictionary[object, ClusterStream] = WeakValueDictionary()
 
     def caller_for(self, call: Call) -> Caller:
         """Return a `Caller` that forwards the token and `hasleader` metadata of a client's RPC."""
         metadata = _select(call, FORWARDED_METADATA)
         return self._caller.with_metadata(metadata) if metadata else self._caller
 
-    def watch_stream_for(self, call: Call, start_revision: int) -> WatchStream:
+    def stream_caller_for(self, call: Call) -> Caller:
+        """Return a `Caller` with a client's token for a `PersistentStream`, which adds `hasleader` itself."""
+        return self._caller.with_metadata(_select(call, TOKENS))
+
+    async def forward(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, request: Message) -> Any:
+        """Send a request with the metadata and the deadline of a client's RPC, and return the response."""
+        timeout = None if rpc in WITHOUT_TIMEOUT else TIMEOUT_S
+        if call.deadline is not None:
+            timeout = max(call.deadline - asyncio.get_running_loop().time(), 0.0)
+        response = await self.caller_for(call).call(rpc, request, timeout=timeout)
+        if isinstance(header := getattr(response, "header", None), pb.ResponseHeader):
+            self.note(header)
+        return response
+
+    def watch_stream_for(self, call: Call, start_revision: int) -> ClusterStream:
         """Return the watch stream for a client's token. The stream closes when its last watch ends.
 
         A watch that starts at a future revision gets a separate stream, because etcd reports no progress on
         the whole stream until that revision is reached.
         """
-        token = _select(call, TOKENS)
-        kind = (token, start_revision if start_revision > self.header.revision + 1 else 0)
+        kind = (_select(call, TOKENS), start_revision if start_revision > self.header.revision + 1 else 0)
         stream = self._watch_streams.get(kind)
         if stream is None:
-            stream = self._watch_streams[kind] = WatchStream(self._caller.with_metadata(token))
+            stream = self._watch_streams[kind] = ClusterStream(self.stream_caller_for(call), self.note)
         return stream
 
     def note(self, header: pb.ResponseHeader) -> None:
         """Remember a response header if it is the newest seen so far."""
         if header.revision >= self.header.revision:
-            self.header = header
+            self.header.CopyFrom(header)  # a reference would keep the whole response in memory
+
+    @property
+    def has_header(self) -> bool:
+        """Whether `header` has come from the cluster, with a revision."""
+        return self.header.revision > 0
+
+    async def fetch_header(self, timeout_s: float | None) -> None:
+        """Fill `header` unless that has happened. Raises EtcdError.
+
+        A member refuses the watch of an empty range with a header, so this needs no permission.
+        """
+        if not self.has_header:
+            request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"b", range_end=b"a"))
+            response = await self._caller.call(rpcs.WATCH, request, timeout=timeout_s, repeatable=True)
+            self.note(response.header)
 
     @property
     def has_lost_leader(self) -> bool:

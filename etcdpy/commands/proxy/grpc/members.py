@@ -7,22 +7,27 @@ registered addresses. The keys and values have the format used by etcd's proxy a
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import socket
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client import prefix as keys_with_prefix
-from etcdpy.client.errors import EtcdError
+from etcdpy.client import rpcs
+from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied
+from etcdpy.client.keys import prefix_end
 from etcdpy.client.recipes.discovery import write_registration
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.client import AsyncClient
+    from etcdpy.commands.proxy.grpc.cluster import ClusterClient
     from etcdpy.config.logs.logger import Logger
 
 RETRY_S: Final = 1.0
+# How long a list waits for the cluster's id. The proxy's own address is also useful without it.
+HEADER_TIMEOUT_S: Final = 1.0
 # The "add" operation code in gRPC name resolution records.
 ADDED: Final = 0
 
@@ -57,13 +62,28 @@ class ProxyRegistration:
                 log.warn("failed to create a session", error=error)
             await asyncio.sleep(RETRY_S)
 
-    async def list_members(self, call: Call, client: AsyncClient) -> None:
-        """Respond with the registered proxies, or with just this proxy if none are registered."""
-        found = await client.get(keys_with_prefix(self.prefix)) if self.prefix else ()
-        entries = [json.loads(one.value) for one in found]
+    async def list_members(self, call: Call, cluster: ClusterClient) -> None:
+        """Respond with the registered proxies, or with just this proxy if the client can read none."""
+        entries = [json.loads(value) for value in await self._read_entries(call, cluster)]
+        with contextlib.suppress(EtcdError):
+            await cluster.fetch_header(HEADER_TIMEOUT_S)
         members = [
             pb.Member(name=json.loads(entry["Metadata"])["name"], clientURLs=[entry["Addr"]])
             for entry in entries
         ]
         own = pb.Member(name=socket.gethostname(), clientURLs=[self.address])
-        call.reply(pb.MemberListResponse(members=members or [own]).SerializeToString())
+        response = pb.MemberListResponse(header=cluster.header, members=members or [own])
+        response.header.ClearField("revision")  # as in etcd
+        call.reply(response.SerializeToString())
+
+    async def _read_entries(self, call: Call, cluster: ClusterClient) -> list[bytes]:
+        """Return the values under the prefix. The proxy has no user, so it reads with the client's token."""
+        if not self.prefix:
+            return []
+        request = pb.RangeRequest(key=self.prefix, range_end=prefix_end(self.prefix))
+        try:
+            return [one.value for one in (await cluster.forward(rpcs.RANGE, call, request)).kvs]
+        except EtcdError as error:
+            if isinstance(error, PermissionDenied) or error.text == TEXT_USER_EMPTY:
+                return []
+            raise

@@ -1,5 +1,8 @@
 """Coalesces watches on the same range, so that one cluster watch serves any number of clients.
 
+Only watches with the same filters and the same `prev_kv` are coalesced. Previous values and unwanted events
+can cost a member much more than what the client has asked for.
+
 Each new client watch first gets its own cluster watch, created with the client's token, so that the cluster
 checks the permission and the start revision. Once that watch catches up with another cluster watch on the
 same range, the client switches to the shared watch and the original watch is cancelled.
@@ -11,36 +14,47 @@ its own cluster watch, from the first revision that it has not received.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from etcdpy.client.errors import Closed
 from etcdpy.client.watch.stream import Stage
+from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.client.errors import EtcdError
-    from etcdpy.client.watch.stream import ReceivedBatch, WatchStream
+    from etcdpy.client.watch.stream import ReceivedBatch
+    from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
     from etcdpy.commands.proxy.grpc.namespace import Namespace
-    from etcdpy.proto import kv_pb2 as kv
 
-    # A key range as (key, range_end).
-    Range = tuple[bytes, bytes]
+
+class Selection(NamedTuple):
+    """The events that a watch selects. The keys include the namespace prefix."""
+
+    key: bytes
+    range_end: bytes
+    prev_kv: bool
+    filters: frozenset[pb.WatchCreateRequest.FilterType]
 
 
 class Watcher(Protocol):
     """The interface of a client's watch, as used by `JoinedWatches`.
 
     Attributes:
-        keys: the watched range, including the namespace prefix.
+        selection: the events that the client wants.
         stream: the watch stream to the cluster that carries the client's token.
         next_revision: the first revision that the client has not received; 0 to start from now.
+        awaits_progress: whether the client has requested progress, and the watch has not reported it yet.
+        is_progress_due: whether that request has also been sent to the cluster.
     """
 
-    keys: Range
-    stream: WatchStream
+    selection: Selection
+    stream: ClusterStream
     next_revision: int
+    awaits_progress: bool
+    is_progress_due: bool
 
     def created(self, header: pb.ResponseHeader) -> None:
         """Called when the cluster has created the watch."""
@@ -49,6 +63,9 @@ class Watcher(Protocol):
         """Send events to the client. Return False if the client is too slow to stay on the shared watch."""
         ...
 
+    def progress_requested(self) -> None:
+        """Called when the progress request for this watch is sent to the cluster."""
+
     def progress(self, header: pb.ResponseHeader) -> None:
         """Called when all events up to the header's revision have been delivered."""
 
@@ -56,58 +73,33 @@ class Watcher(Protocol):
         """Called when the cluster has rejected or ended the watch."""
 
 
-class EncodedEvents:
-    """The events of one response from the cluster, encoded once and shared by all clients."""
-
-    def __init__(self, events: list[kv.Event], namespace: Namespace) -> None:
-        self._events = events
-        self._namespace = namespace
-        self._encoded: dict[tuple[int, bool, frozenset[int]], list[bytes]] = {}
-
-    def fields(self, from_revision: int, *, prev_kv: bool, unwanted: frozenset[int]) -> list[bytes]:
-        """Return the encoded WatchResponse events from `from_revision` onward, excluding `unwanted` types."""
-        kind = (max(from_revision, self._events[0].kv.mod_revision), prev_kv, unwanted)
-        found = self._encoded.get(kind)
-        if found is None:
-            found = self._encoded[kind] = [
-                self._encode(event, prev_kv=prev_kv)
-                for event in self._events
-                if event.kv.mod_revision >= from_revision and event.type not in unwanted
-            ]
-        return found
-
-    def _encode(self, event: kv.Event, *, prev_kv: bool) -> bytes:
-        response = pb.WatchResponse(events=[event])
-        if not prev_kv:
-            response.events[0].ClearField("prev_kv")
-        self._namespace.leave(response)
-        return response.SerializeToString()
-
-
 class ClusterWatch:
     """One watch on the cluster, and the client watches that receive its events.
 
     Attributes:
-        keys: the watched range.
+        selection: the events that the watch receives.
+        first: the client watch whose token and start revision the cluster has checked.
         stream: the watch stream that carries this watch.
         watchers: the client watches, as an ordered set.
         next_revision: the first revision not yet delivered; 0 until the cluster has created the watch.
     """
 
     def __init__(self, watches: JoinedWatches, first: Watcher) -> None:
-        self.keys = first.keys
+        self.selection = selection = first.selection
+        self.first = first
         self.stream = first.stream
         self.watchers = {first: None}
         self.next_revision = 0
         self._watches = watches
-        key, range_end = first.keys
-        # Always request previous values and progress notifications; they are filtered per client.
+        # Progress notifications are filtered per client. `fragment` only allows the stream to request
+        # fragments after a response was too large; the proxy makes those for its clients itself.
         self._state = first.stream.add(
             pb.WatchCreateRequest(
-                key=key,
-                range_end=range_end,
+                key=selection.key,
+                range_end=selection.range_end,
                 start_revision=first.next_revision,
-                prev_kv=True,
+                prev_kv=selection.prev_kv,
+                filters=selection.filters,
                 progress_notify=True,
                 fragment=True,
             )
@@ -141,7 +133,11 @@ class ClusterWatch:
         header.revision = batch.revision
         if not batch.events:
             for watcher in list(self.watchers):
-                watcher.progress(header)
+                if batch.is_in_order:  # lets an idle watch start over after a compaction
+                    watcher.next_revision = max(watcher.next_revision, batch.revision + 1)
+                # The answer to an earlier request can arrive after a new watch's creation, before its events.
+                if batch.is_in_order or watcher.is_progress_due:
+                    watcher.progress(header)
             return
         self.next_revision = batch.revision + 1
         events = EncodedEvents(batch.events, self._watches.namespace)
@@ -156,7 +152,7 @@ class ClusterWatch:
 
 
 class JoinedWatches:
-    """All watches of the proxy, coalesced by key range.
+    """All watches of the proxy, coalesced by their selections.
 
     Attributes:
         coalesced_events: the number of cluster responses saved by coalescing.
@@ -164,7 +160,7 @@ class JoinedWatches:
 
     def __init__(self, namespace: Namespace) -> None:
         self.namespace = namespace
-        self._by_range: dict[Range, dict[ClusterWatch, None]] = {}
+        self._by_selection: dict[Selection, dict[ClusterWatch, None]] = {}
         self._by_watcher: dict[Watcher, ClusterWatch] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.coalesced_events = 0
@@ -172,12 +168,12 @@ class JoinedWatches:
     @property
     def coalesced_watchers(self) -> int:
         """The number of cluster watches saved by coalescing."""
-        return len(self._by_watcher) - sum(map(len, self._by_range.values()))
+        return len(self._by_watcher) - sum(map(len, self._by_selection.values()))
 
     def add(self, watcher: Watcher) -> None:
         """Start delivering events to a watcher, from its `next_revision`."""
         watch = ClusterWatch(self, watcher)
-        self._by_range.setdefault(watcher.keys, {})[watch] = None
+        self._by_selection.setdefault(watcher.selection, {})[watch] = None
         self._by_watcher[watcher] = watch
         task = asyncio.get_running_loop().create_task(watch.run())
         self._tasks.add(task)
@@ -192,17 +188,18 @@ class JoinedWatches:
                 self._forget(watch)
 
     def join(self, watch: ClusterWatch) -> bool:
-        """Merge `watch` into another cluster watch on the same range that is not ahead of it.
+        """Merge `watch` into another cluster watch with the same selection that is not ahead of it.
 
         Return whether such a watch was found.
         """
         if not watch.next_revision:
             return False
-        for other in self._by_range[watch.keys]:
+        for other in self._by_selection[watch.selection]:
             if other is not watch and 0 < other.next_revision <= watch.next_revision:
                 other.watchers.update(watch.watchers)
                 self._by_watcher.update(dict.fromkeys(watch.watchers, other))
                 self._forget(watch)
+                self.request_progress(one for one in watch.watchers if one.awaits_progress)
                 return True
         return False
 
@@ -210,25 +207,28 @@ class JoinedWatches:
         """Handle the end of a cluster watch.
 
         If the watch was shared, each client retries separately, because the error may affect only one client.
+        That can be a client that has already left.
         """
         self._forget(watch)
-        watchers, watch.watchers = watch.watchers, {}
+        watchers, watch.watchers = list(watch.watchers), {}
         for watcher in watchers:
             del self._by_watcher[watcher]
-            if len(watchers) == 1 or isinstance(error, Closed):
+        for watcher in watchers:
+            if watchers == [watch.first] or isinstance(error, Closed):
                 watcher.ended(error)
             else:
                 self.add(watcher)
 
     def request_progress(self, watchers: Iterable[Watcher]) -> None:
         """Request a progress notification from the cluster for the given watchers."""
-        for stream in {self._by_watcher[one].stream for one in watchers if one in self._by_watcher}:
-            stream.request_progress()
+        for watcher in watchers:
+            if watcher in self._by_watcher:
+                self._by_watcher[watcher].stream.queue_progress_request(watcher.progress_requested)
 
     def _forget(self, watch: ClusterWatch) -> None:
         """Unregister a cluster watch and cancel it."""
-        watches = self._by_range[watch.keys]
+        watches = self._by_selection[watch.selection]
         del watches[watch]
         if not watches:
-            del self._by_range[watch.keys]
+            del self._by_selection[watch.selection]
         watch.cancel()
