@@ -30,6 +30,7 @@ def test_lists_wait_in_the_proxy_until_the_client_reads(candidate, tmp_path):
         await wait_until(lambda: not metric("etcdpy_client_response_bytes"))
 
     with Server(candidate, tmp_path / "server") as server, Client(server.endpoint) as client:
-        client.put(b"k", bytes(1_000_000))
+        for key in (b"k1", b"k2"):
+            client.put(key, bytes(500_000))
         with GrpcProxy(candidate, tmp_path / "proxy", [server.endpoint]) as proxy:
             run_on("asyncio", scenario)

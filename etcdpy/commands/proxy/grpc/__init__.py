@@ -2,9 +2,13 @@
 
 server          assembles the methods, HTTP endpoints and listeners; read it first
 forwarding      sends most RPCs to the cluster unchanged; `read_cache` caches serializable reads
+read_sizes      reserves memory for the responses to reads
+renewals        the LeaseKeepAlive method
 cluster         the connection to the members, which carries each client's token
 client_watches  the Watch service: the watches on one client's stream
 watches         coalesces watches on the same range into one cluster watch
+cluster_stream  a watch stream to the cluster, which many clients share
+watch_events    encodes the events of a response once for all clients
 namespace       adds the `--namespace` prefix to keys in requests and strips it from responses
 members         registers the proxy, and lists proxies in MemberList
 probes          health and metrics endpoints

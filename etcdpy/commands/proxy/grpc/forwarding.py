@@ -19,6 +19,15 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.proxy.grpc.cluster import rpc_error
 from etcdpy.commands.proxy.grpc.read_cache import ReadCache
+from etcdpy.commands.proxy.grpc.read_sizes import (
+    ReadSizes,
+    Reservation,
+    is_complete,
+    reservation_for,
+    reserve,
+    should_measure,
+)
+from etcdpy.commands.proxy.grpc.renewals import Renewals
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
 
@@ -30,21 +39,11 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.commands.proxy.grpc.cluster import ClusterClient
     from etcdpy.commands.proxy.grpc.namespace import Namespace
+    from etcdpy.commands.proxy.grpc.read_sizes import Read
 
-# The timeout for RPCs without a deadline. It is longer than etcd's own timeouts.
-TIMEOUT_S: Final = 15.0
-# RPCs that can run indefinitely and so get no default timeout.
-WITHOUT_TIMEOUT: Final = frozenset(
-    {rpcs.LOCK, rpcs.CAMPAIGN, rpcs.COMPACT, rpcs.DEFRAGMENT, rpcs.HASH, rpcs.HASH_KV, rpcs.MOVE_LEADER}
-)
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
-# Reading from a keepalive stream pauses when this many lease renewals are queued.
-QUEUED_RENEWALS_MAX: Final = 100
-# The proxy holds three copies of each response: as received, parsed and re-serialized. Memory for them has to
-# be reserved before the response size is known.
-COPIES: Final = 3
-LIST_BYTES: Final = 16 * READ_BYTES
-VALUE_BYTES: Final = READ_BYTES
+# The memory for a RangeStream, whose responses are forwarded one at a time.
+STREAM_BYTES: Final = 4 * READ_BYTES
 
 
 class Forwarding:
@@ -59,7 +58,7 @@ class Forwarding:
         self._cluster = cluster
         self._namespace = namespace
         self._is_ordered = is_ordered
-        self._list_bytes = LIST_BYTES
+        self._sizes = ReadSizes()
         self._tasks: set[asyncio.Task[None]] = set()
         self.cache = ReadCache(self._loop.time)
 
@@ -72,7 +71,7 @@ class Forwarding:
                 yield Method(rpc.path, Kind.UNARY, partial(self._forward, rpc), writes=rpc in WRITES)
             elif isinstance(rpc, rpcs.ServerStreamRpc):
                 yield Method(rpc.path, Kind.SERVER_STREAM, partial(self._forward_stream, rpc))
-        yield Method(rpcs.LEASE_KEEP_ALIVE.path, Kind.BIDI_STREAM, self._keep_alive)
+        yield Method(rpcs.LEASE_KEEP_ALIVE.path, Kind.BIDI_STREAM, Renewals(self._cluster).keep_alive)
 
     def run(
         self, call: Call, coroutine: Coroutine[Any, Any, None], on_end: Callable[[], None] | None = None
@@ -99,89 +98,113 @@ class Forwarding:
             task.add_done_callback(lambda _: on_end())
         call.on_cancel = cancel
 
-    def _read_in_turn(self, call: Call, read: Callable[[], Coroutine[Any, Any, None]], is_list: bool) -> None:
-        """Run a read once memory is available for its response. Single-key reads overtake range reads."""
-        size, need = (self._list_bytes, Need.READ) if is_list else (VALUE_BYTES, Need.MESSAGE)
-        call.client.read_in_turn(call, lambda end: self.run(call, read(), end), size, need)
-
-    def _reply(self, call: Call, encoded: bytes) -> None:
-        """Send a response, and use its size to update the memory estimate for future range reads."""
-        self._list_bytes = max(LIST_BYTES, COPIES * len(encoded), self._list_bytes * 15 // 16)
+    def _reply(self, call: Call, response: Message) -> bytes:
+        """Send a response from the cluster to the client, and return it as it was sent."""
+        self._namespace.leave(response)
+        encoded = response.SerializeToString()
+        self._sizes.note_response(len(encoded))
         call.reply(encoded)
+        return encoded
 
     # Unary RPCs.
 
     def _forward(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, data: bytes) -> None:
-        request = decode_request(rpc.request, data)
-        respond, client = partial(self._respond, rpc, call, request), call.client
+        request, client = decode_request(rpc.request, data), call.client
         if rpc is rpcs.TXN and is_txn_read_only(request):
-            self._read_in_turn(call, respond, is_list=True)
+            self.run(call, self._read(call, request))
         elif rpc in WRITES:
-            self.run(call, respond(), partial(client.end_write, client.start_write(len(data))))
+            end_write = partial(client.end_write, client.start_write(len(data)))
+            self.run(call, self._respond(rpc, call, request), end_write)
         else:
-            self.run(call, respond())
+            self.run(call, self._respond(rpc, call, request))
 
     async def _respond(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, request: Message) -> None:
         self._namespace.enter(request)
         try:
-            response = await self._send(rpc, call, request)
+            response = await self._cluster.forward(rpc, call, request)
         finally:
             if rpc in WRITES:
                 self.cache.written()
-        self._namespace.leave(response)
-        self._reply(call, response.SerializeToString())
-
-    async def _send(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, request: Message) -> Any:
-        timeout = None if rpc in WITHOUT_TIMEOUT else TIMEOUT_S
-        if call.deadline is not None:
-            timeout = max(call.deadline - self._loop.time(), 0.0)
-        response = await self._cluster.caller_for(call).call(rpc, request, timeout=timeout)
-        if isinstance(header := getattr(response, "header", None), pb.ResponseHeader):
-            self._cluster.note(header)
-        return response
+        self._reply(call, response)
 
     # Reads.
 
     def _range(self, call: Call, data: bytes) -> None:
         request = decode_request(pb.RangeRequest, data)
-        is_list = bool(request.range_end) and not request.count_only
         if not request.serializable:
-            self._read_in_turn(call, partial(self._respond, rpcs.RANGE, call, request), is_list)
+            self.run(call, self._read(call, request))
             return
         key = (call.metadata.get("token"), call.metadata.get("authorization"), data)
         cached = None if self._is_ordered else self.cache.get(key)
         if cached is None or not call.client.admits(Need.MESSAGE, call.memory_of(len(cached), cached)):
-            self._read_in_turn(call, partial(self._read, call, request, key), is_list)
+            self.run(call, self._read(call, request, key))
         else:
             call.reply(cached)
 
-    async def _read(self, call: Call, request: pb.RangeRequest, key: Hashable) -> None:
-        """Forward a serializable read, send the response and cache it."""
+    async def _read(self, call: Call, request: Read, cache_key: Hashable = None) -> None:
+        """Forward a read once there is memory for its response. With a `cache_key`, cache the response."""
         writes = self.cache.writes
+
+        def reply(response: Message) -> int:
+            encoded = self._reply(call, response)
+            if cache_key is not None:
+                self.cache.add(cache_key, encoded, writes)
+            return len(encoded)
+
         self._namespace.enter(request)
+        reservation = await self._estimate(call, request, reply)
+        if call.closed:
+            return
+        async with reserve(call, reservation):
+            with self._sizes.measuring(request) as publish:
+                publish(reservation_for(reply(await self._fetch(call, request))))
+
+    async def _estimate(
+        self, call: Call, request: Read, reply: Callable[[Message], object] | None = None
+    ) -> Reservation:
+        """Return the memory that a read needs. If a sample has fetched the whole response, call `reply`."""
+        sizes = self._sizes
+        reservation = sizes.estimate(request)
+        if not should_measure(call, reservation):
+            return reservation
+        if learned := await sizes.learn_from_equal(request):
+            return learned
+        sample = sizes.make_sample(request)
+        if sample is None:
+            return reservation
+        async with reserve(call, sizes.estimate(sample)):
+            with sizes.measuring(request) as publish:
+                response = await self._fetch(call, sample)
+                reservation = sizes.estimate_from(request, response)
+                publish(reservation)
+                if reply is not None and is_complete(request, response):
+                    reply(response)
+                return reservation
+
+    async def _fetch(self, call: Call, request: Read) -> Any:
+        if isinstance(request, pb.TxnRequest):
+            return await self._cluster.forward(rpcs.TXN, call, request)
         newest_revision = self._cluster.header.revision
-        response = await self._send(rpcs.RANGE, call, request)
-        if self._is_ordered and response.header.revision < newest_revision:
+        response = await self._cluster.forward(rpcs.RANGE, call, request)
+        if self._is_ordered and request.serializable and response.header.revision < newest_revision:
             request.serializable = False  # the member is lagging, so retry as a linearizable read
-            response = await self._send(rpcs.RANGE, call, request)
-        self._namespace.leave(response)
-        encoded = response.SerializeToString()
-        self.cache.add(key, encoded, writes)
-        self._reply(call, encoded)
+            response = await self._cluster.forward(rpcs.RANGE, call, request)
+        return response
 
     # Streams.
 
     def _forward_stream(self, rpc: rpcs.ServerStreamRpc[Any, Any], call: Call, data: bytes) -> None:
         request = decode_request(rpc.request, data)
         self._namespace.enter(request)
-
-        def start(end_turn: Callable[[], None]) -> None:
-            self.run(call, self._send_stream(rpc, call, request, end_turn), end_turn)
-
         if rpc is rpcs.RANGE_STREAM:
-            call.client.read_in_turn(call, start, 4 * READ_BYTES)
+            self.run(call, self._stream_range(call, request))
         else:
-            start(lambda: None)
+            self.run(call, self._send_stream(rpc, call, request, lambda: None))
+
+    async def _stream_range(self, call: Call, request: pb.RangeRequest) -> None:
+        size, need = await self._estimate(call, request)
+        async with reserve(call, Reservation(min(size, STREAM_BYTES), need)) as end_turn:
+            await self._send_stream(rpcs.RANGE_STREAM, call, request, end_turn)
 
     async def _send_stream(
         self, rpc: rpcs.ServerStreamRpc[Any, Any], call: Call, request: Message, end_turn: Callable[[], None]
@@ -197,30 +220,4 @@ class Forwarding:
                 end_turn()  # the client may be waiting for another stream before it reads this one
                 writable.clear()
                 await writable.wait()
-        call.finish()
-
-    def _keep_alive(self, call: Call, data: bytes) -> None:
-        """Handle a LeaseKeepAlive stream by forwarding its renewals one at a time."""
-        requests: asyncio.Queue[bytes | None] = asyncio.Queue()
-
-        def on_message(message: bytes) -> None:
-            requests.put_nowait(message)
-            if requests.qsize() >= QUEUED_RENEWALS_MAX:
-                call.pause_reading()
-
-        call.on_message = on_message
-        call.on_half_close = lambda: requests.put_nowait(None)
-        self.run(call, self._renew(call, requests))
-
-    async def _renew(self, call: Call, requests: asyncio.Queue[bytes | None]) -> None:
-        caller = self._cluster.caller_for(call)
-        rpc = rpcs.LEASE_KEEP_ALIVE
-        while (data := await requests.get()) is not None:
-            if requests.qsize() == QUEUED_RENEWALS_MAX // 2:
-                call.resume_reading()
-            request = decode_request(rpc.request, data)
-            self._namespace.enter(request)
-            # Retrying is safe, because the client measures the TTL from when it sent the original request.
-            response = await caller.call(rpc, request, timeout=TIMEOUT_S, repeatable=True)
-            call.send(response.SerializeToString())
         call.finish()
