@@ -111,18 +111,31 @@ def test_progress_is_not_answered_by_the_response_to_an_earlier_request(member):
     for stream in (early, late):
         stream.create(key=b"k")
         assert stream.wait(lambda one=stream: one.responses)
-    eventually(lambda: member.watchers() == 1)
-    before = member.received("Watch")
+    before = 3  # two creations and a cancellation
+    eventually(lambda: member.received("Watch") == before)
     with member.holding():
         early.progress()
         eventually(lambda: member.received("Watch") > before)
         revision = member.direct.put(b"other").header.revision
         late.progress()
+        eventually(lambda: member.received("Watch") > before + 1)  # the proxy suspects a dropped request
         late.create(key=b"marker")
         eventually(lambda: member.watchers() == 2)
     assert late.wait(
         lambda: any(one.watch_id == -1 and one.header.revision == revision for one in late.responses)
     )
+
+
+def test_progress_is_answered_after_the_member_has_dropped_a_request(member):
+    stream = member.watch_stream()
+    revision = member.through.revision()
+    stream.create(key=b"k", start_revision=revision + 1)  # lags until the next write
+    assert stream.wait(lambda: stream.responses)
+    stream.progress()
+    eventually(lambda: member.received("Watch") >= 2)
+    member.direct.put(b"other")
+    stream.progress()
+    assert stream.wait(lambda: stream.responses[-1].header.revision == revision + 1)
 
 
 # Reads.

@@ -8,7 +8,7 @@ from weakref import WeakValueDictionary
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.client import AsyncClient, rpcs
-from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
+from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -84,12 +84,9 @@ class ClusterClient(AsyncClient):
         return self.header.revision > 0
 
     async def fetch_header(self, timeout_s: float | None) -> None:
-        """Fill `header` unless that has happened. Raises EtcdError.
-
-        A member refuses the watch of an empty range with a header, so this needs no permission.
-        """
+        """Fill `header` unless that has happened. Raises EtcdError."""
         if not self.has_header:
-            request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"b", range_end=b"a"))
+            request = pb.WatchRequest(create_request=EMPTY_WATCH)
             response = await self._caller.call(rpcs.WATCH, request, timeout=timeout_s, repeatable=True)
             self.note(response.header)
 
