@@ -18,13 +18,19 @@ def test_lists_wait_in_the_proxy_until_the_client_reads(candidate, tmp_path):
     def metric(name, **labels):
         return parse(fetch(proxy.endpoint, "/proxy/metrics").text).value(name, **labels)
 
+    def are_all_unread_or_waiting():
+        unread, waiting = (
+            metric("etcdpy_client_response_bytes"),
+            metric("etcdpy_client_waiting_calls", need="read"),
+        )
+        return 16 << 20 < unread < 18 << 20 and unread // 1_000_000 + waiting == 60
+
     async def scenario():
         peer = await GrpcPeer.connect(f"http://{proxy.endpoint}")
         peer.send_preface(opens_connection=False)
         request = pb.RangeRequest(key=b"k", range_end=b"l").SerializeToString()
         streams = [peer.send_request("/etcdserverpb.KV/Range", request) for _ in range(60)]
-        await wait_until(lambda: 16 << 20 < metric("etcdpy_client_response_bytes") < 18 << 20)
-        await wait_until(lambda: metric("etcdpy_client_waiting_calls", need="read") == 43)
+        await wait_until(are_all_unread_or_waiting)
         peer.write(wire.window_update(0, 1 << 30))
         assert [(await peer.response(one)).status for one in streams] == [(0, "")] * 60
         await wait_until(lambda: not metric("etcdpy_client_response_bytes"))
