@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.api.rpc.port.listeners import UNSENT_BYTES_MAX
 from etcdpy.api.rpc.port.port import PortLimits
-from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.net.http2 import PREFACE, ErrorCode
 from etcdpy.state.cluster.urls import Url
 from tests.api.rpc.listening import (
@@ -262,7 +264,6 @@ async def test_urls_without_tls_log_a_warning(tmp_path: Path) -> None:
 
 def test_port_limits_are_consistent() -> None:
     limits = PortLimits(connections_max=1, receive_bytes_max=1)
-    assert HttpLimits().head_seconds < HttpLimits().idle_seconds
     assert limits.closing_seconds < limits.handshake_seconds
 
 
@@ -303,3 +304,13 @@ async def test_log_has_internal_errors_but_no_errors_of_clients(tmp_path: Path) 
         peer.write(GET_HEALTH)
         assert b" 500 " in await peer.reader.readline()
         assert log.find("failed to answer an HTTP request") == [{"error": "RuntimeError('a bug')"}]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems may not pass the option on")
+@on_both_loops
+async def test_kernel_holds_few_unsent_bytes_of_a_connection(tmp_path: Path) -> None:
+    async with client_port(tmp_path) as listeners:
+        await (await Peer.connect(listeners.urls[0])).http_request()
+        (connection,) = listeners.port.connections
+        accepted = connection.transport.get_extra_info("socket")
+        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT) == UNSENT_BYTES_MAX

@@ -7,8 +7,10 @@ that a member serves.
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -42,6 +44,8 @@ GRPC_OVERHEAD_BYTES = 512 * 1024
 # The listen backlog. This is Linux's default limit, which Go also uses. If the backlog overflows, a client
 # waits a second or more before each retry.
 BACKLOG = 4096
+# The most unsent bytes in the kernel, where a small response cannot overtake them. The default is megabytes.
+UNSENT_BYTES_MAX = 256 * 1024
 # Initial stream window, as in etcd: the bytes that a client may send before its request is admitted.
 FIRST_WINDOW_BYTES = 65_535
 # Connection receive window: how many bytes can still arrive after we apply backpressure to the streams.
@@ -170,6 +174,9 @@ class Listeners:
             self._servers.append(server)
             return str(url)
         server = await bind_url(factory, url, self._config, backlog=BACKLOG)
+        for listening in server.sockets:  # accepted sockets inherit the option
+            with suppress(OSError, AttributeError):  # not every system has it
+                listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
         self._servers.append(server)
         return f"{url.scheme}://{join_host_port(url.host, server.sockets[0].getsockname()[1])}"
 
