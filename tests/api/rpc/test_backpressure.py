@@ -414,6 +414,7 @@ async def test_writes_do_not_wait_for_each_other_without_a_leader(tmp_path):
         scene.member.delays_responses, scene.member.leader_id = True, 0
         send_puts(await open_peer(scene.url), 1500)
         await wait_until(lambda: len(scene.member.proposals) == 1500)
+        scene.member.release()
 
 
 @run_async
