@@ -149,7 +149,11 @@ class MemberFlags:
     max_concurrent_streams: int = flag(
         UINT32, 2**32 - 1, "Maximum number of concurrent HTTP/2 streams of a client connection."
     )
-    grpc_keepalive_min_time_s: float = flag(DURATION, 5.0, "Minimum interval between the pings of a client.")
+    grpc_keepalive_min_time_s: float = flag(
+        DURATION,
+        5.0,
+        "Minimum interval between the pings of a client. Not enforced on a TLS port that also serves HTTP.",
+    )
     grpc_keepalive_interval_s: float = flag(
         DURATION, 7200.0, "Interval between the server's pings to a client (0 disables them)."
     )
