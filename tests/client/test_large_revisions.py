@@ -6,6 +6,7 @@ import pytest
 
 from etcdpy.client import CompactedError, EtcdError, ResourceExhausted, Settings, op, prefix, rpcs
 from etcdpy.proto import rpc_pb2 as pb
+from tests.client.loop_thread import unwrapped
 
 WAIT_S = 30
 # A response is split at 2 MiB.
@@ -106,4 +107,5 @@ def test_deletion_of_many_keys_arrives(connect_running, either_server):
     with limited.view(prefix("c/")) as view:
         revision = client.delete(prefix("c/")).header.revision
         assert [len(watch.next_batch(WAIT_S).events) for watch in watches] == [100_000] * 4
-        assert len(view.wait_for_revision(revision, WAIT_S)) == 0
+        view.wait_for_revision(revision, WAIT_S)
+        assert len(unwrapped(view)) == 0
