@@ -105,6 +105,10 @@ class TracedCall(Call):
     def supports_long_reply(self) -> bool:
         return self._call.supports_long_reply
 
+    @property
+    def speaks_grpc(self) -> bool:
+        return self._call.speaks_grpc
+
     def memory_of_long_reply(self, size: int) -> int:
         return self._call.memory_of_long_reply(size)
 

@@ -72,7 +72,8 @@ async def small_port(tmp_path, **bounds):
             yield scene
         finally:
             sampler.cancel()
-    await wait_until(lambda: not port.response_bytes and not port.request_bytes)
+    # The router's checks forget ended streams, which count until then.
+    await wait_until(lambda: port.router.run_checks() or not (port.response_bytes or port.request_bytes))
     shared = port.backpressure
     assert (shared.waiting_clients, shared.receiving_bytes, shared.socket_bytes) == (0, 0, 0)
 

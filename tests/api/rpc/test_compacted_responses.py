@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code
+from etcdpy.api.rpc.http import gateway
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction_holds import HOLD_S_MAX, CompactionHolds
@@ -71,7 +72,9 @@ async def large_store(tmp_path, quota_share=0.1):
     async with small_port(tmp_path) as scene:
         for number in range(LARGE_KEYS):
             scene.member.write(b"k-large%d" % number, bytes(MIB))
-        yield scene, Compacting(scene, quota_share)
+        compacting = Compacting(scene, quota_share)
+        yield scene, compacting
+        del compacting.holds  # it would keep the calls until its next tick
 
 
 async def start_response(scene, path, request, *fields):
@@ -184,7 +187,8 @@ async def test_client_of_an_applied_txn_learns_that_it_was_applied(tmp_path, age
         response = await read_rest(peer, stream_id)
         assert response.status == (Code.UNKNOWN, f"etcdserver: {applied}, but {REASON}")
         if "go" in agent:
-            assert len(pb.TxnResponse.FromString(response.messages[0]).responses) == 3
+            _, *lists = pb.TxnResponse.FromString(response.messages[0]).responses
+            assert [one.response_range.more for one in lists] == [True, True]
         else:
             assert len(response.data) < int.from_bytes(response.data[1:5], "big")
         assert scene.peak < 4 * MIB
@@ -208,7 +212,8 @@ async def test_grpcio_reports_a_status_in_the_middle_of_a_message(tmp_path):
 
 
 @run_async
-async def test_list_of_the_gateway_ends_with_the_reason(tmp_path):
+async def test_list_of_the_gateway_ends_with_the_reason(tmp_path, monkeypatch):
+    monkeypatch.setattr(gateway, "metadata_of", lambda _: {"user-agent": "grpc-go/1.80.0"})
     async with small_port(tmp_path) as scene:
         compacting, received = Compacting(scene, 0.1), bytearray()
         with await leave_gateway_list_unread(scene, "range") as raw:

@@ -121,6 +121,11 @@ class Call(ABC):
         """Whether the transport can send a message while it is still being produced."""
         return False
 
+    @property
+    def speaks_grpc(self) -> bool:
+        """Whether the client gets the bytes of the messages as they are."""
+        return True
+
     def memory_of_long_reply(self, size: int) -> int:
         """Return the memory that a long reply needs up front; 0 if the transport streams it in parts."""
         return 0

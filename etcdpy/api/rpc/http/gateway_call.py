@@ -102,6 +102,11 @@ class GatewayCall(Call):
         """Always True, so that large ranges are read incrementally."""
         return True
 
+    @property
+    def speaks_grpc(self) -> bool:
+        """Always False, because messages are converted to JSON."""
+        return False
+
     def memory_of(self, size: int, part: object) -> int:
         """Return the memory needed for a message and its copies. Gateway RPCs share no buffers."""
         return self.copies * size

@@ -3,7 +3,8 @@
 Clients differ in what they report for an error status in the middle of a message. gRPC's C core and Java
 report the status. Go reports "unexpected EOF" instead, so its message is first filled up with an unknown
 field. Go's unary calls discard a message that an error follows. Other clients must not get the filler: Java's
-asynchronous stubs pass on a complete message before they see the status.
+asynchronous stubs pass on a complete message before they see the status. In case a relay passes
+it on, each shortened list says that there are `more` keys.
 """
 
 from __future__ import annotations
@@ -19,10 +20,11 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.errors import RpcError
 
+_MORE: Final = b"\x18\x01"  # RangeResponse.more = 3, true
 # Field 15, of variable length, which RangeResponse does not have.
 _FILLER_TAG: Final = 15 << 3 | 2
-# The tag, and a length that is padded to five bytes. Every key-value is longer.
-_FILLER_HEAD_BYTES: Final = 6
+# `_MORE`, the tag, and a length that is padded to five bytes. Every key-value is longer.
+_FILLER_HEAD_BYTES: Final = 8
 _ZEROS_BYTES: Final = 128 * 1024
 
 
@@ -32,7 +34,7 @@ def fail_long_reply(call: Call, rest: Sequence[bytes | int], error: RpcError) ->
     Args:
         rest: the unsent parts of the message. A number stands for so many bytes of key-values.
     """
-    if "grpc-go/" in call.metadata.get("user-agent", ""):
+    if call.speaks_grpc and "grpc-go/" in call.metadata.get("user-agent", ""):
         _Filler(call, rest, error).send()
     else:
         call.fail(error)
@@ -68,4 +70,4 @@ class _Filler:
 
 def _filler_head(length: int) -> bytes:
     groups = [length >> shift & 0x7F | 0x80 for shift in (0, 7, 14, 21)]
-    return bytes([_FILLER_TAG, *groups, length >> 28])
+    return _MORE + bytes([_FILLER_TAG, *groups, length >> 28])
