@@ -147,7 +147,9 @@ class MemberFlags:
     max_txn_ops: int = flag(UINT, 128, "Maximum number of operations in a transaction.")
     max_request_bytes: int = flag(UINT, 1_572_864, "Maximum size of a client request in bytes.")
     max_concurrent_streams: int = flag(
-        UINT32, 2**32 - 1, "Maximum number of concurrent HTTP/2 streams of a client connection."
+        UINT32,
+        2**32 - 1,
+        "Maximum number of concurrent HTTP/2 streams of a client connection. The default means 200,000.",
     )
     grpc_keepalive_min_time_s: float = flag(
         DURATION,

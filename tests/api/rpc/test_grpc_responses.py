@@ -609,7 +609,8 @@ def test_keepalive_flags_set_the_http2_limits() -> None:
     limits = http2_limits(config)
     assert (limits.ping_interval_seconds, limits.keepalive_seconds) == (1.0, 60.0)
     assert (limits.keepalive_timeout_seconds, limits.streams_max) == (3.0, 7)
-    assert http2_limits(Config()).streams_max == Limits().streams_max
+    assert http2_limits(Config()).streams_max == 200_000
+    assert http2_limits(Config(max_concurrent_streams=10**6)).streams_max == 10**6
 
 
 def test_more_calls_than_allowed_are_refused(service: Service) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -12,7 +13,7 @@ from etcdpy.api.rpc.grpc.router import Kind, Method, Router
 from etcdpy.api.rpc.port import connection as connection_module
 from etcdpy.api.rpc.port.abandoned_calls import CANCELS_PER_STEP
 from etcdpy.api.rpc.port.connection import PAUSE_S, Connection, ServedProtocols
-from etcdpy.api.rpc.port.floods import BURST_S, CPU_SHARE
+from etcdpy.api.rpc.port.floods import BURST_S, CPU_SHARE, EXCUSED_S_MAX
 from etcdpy.api.rpc.port.listeners import FIRST_WINDOW_BYTES, TICK_S, http2_limits
 from etcdpy.api.rpc.port.overload_report import Delay, OverloadReport
 from etcdpy.api.rpc.port.port import Port, PortLimits
@@ -219,11 +220,12 @@ def test_our_pause_does_not_count_against_an_unfinished_start(server: Server, fi
 
 
 def start_large_request(server: Server) -> Socket:
-    """Return a client whose request was admitted, and takes so much memory that it has a timeout."""
+    """Return a client whose request was admitted, and has a timeout because another client waits."""
     server.port.backpressure.request_bytes_max = 8 * MIB
     client = Socket(server)
-    client.calls(STREAM)
-    client.send(wire.body(1, b"\0" + MIB.to_bytes(4, "big")))
+    for one in (client, Socket(server)):
+        one.calls(STREAM)
+        one.send(wire.body(1, b"\0" + MIB.to_bytes(4, "big")))
     server.clock.advance(1.0)
     assert server.port.backpressure.receiving_bytes > FIRST_WINDOW_BYTES
     return client
@@ -242,10 +244,26 @@ def test_slowed_reading_does_not_count_against_a_large_request(server: Server) -
     client.calls(HOLD, 6000, reset=True)
     for _ in range(20):
         server.clock.advance(1.0)
-        del server.held[1:]
+        del server.held[2:]
     assert not server.held[0].closed
     server.clock.advance(10.0 + STALL_S)
     assert server.held[0].closed
+
+
+@pytest.mark.parametrize("holds", ["request", "response"])
+def test_steady_flood_does_not_stop_the_timeouts(
+    server: Server, monkeypatch: pytest.MonkeyPatch, holds: str
+) -> None:
+    monkeypatch.setattr(connection_module, "thread_time", itertools.count(step=0.05).__next__)
+    if holds == "request":
+        client = start_large_request(server)
+    else:
+        server.port.backpressure.short_bytes = 1
+        client = Socket(server, PREFACE + wire.settings((4, 0)))
+        client.calls(ECHO)
+    client.send(wire.frame(wire.PRIORITY, 0, 1, bytes(5)) * 30_000)
+    server.clock.advance(2 * EXCUSED_S_MAX)
+    assert server.held[0].closed if holds == "request" else client.is_closed
 
 
 def test_slowed_reading_does_not_count_against_an_unread_response(server: Server) -> None:

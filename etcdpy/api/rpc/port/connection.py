@@ -237,8 +237,9 @@ class Connection(asyncio.Protocol):
             if self._closed_at is not None:
                 self._closed_at += seconds
         if now > self._paused_at:
-            self._delayed_s += now - self._paused_at
-            seconds = max(seconds, now - self._paused_at)
+            delayed_s = self._flood_budget.excuse_delay(max(0.0, now - self._paused_at - seconds), now)
+            self._delayed_s += delayed_s
+            seconds += delayed_s
             self._paused_at = now
         if seconds and self._engine is not None:
             self._engine.excuse_pause(seconds)

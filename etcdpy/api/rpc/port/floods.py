@@ -17,17 +17,30 @@ CPU_SHARE: Final = 0.25
 BURST_S: Final = 0.25
 # The most CPU time that a connection can earn during our own pauses.
 PAUSE_CREDIT_S_MAX: Final = 10.0
+# The time for which a connection was not read stops its timeouts, but only for this long, and afterwards for
+# this share of the time. Otherwise a steady flood could hold memory for ever.
+EXCUSED_S_MAX: Final = 30.0
+EXCUSED_SHARE: Final = 0.1
 
 
 class FloodBudget:
     """The CPU time that one connection may spend on wasted frames: a token bucket that allows debt."""
 
-    __slots__ = ("_charged_at", "_left_s", "_pause_credit_s")
+    __slots__ = ("_charged_at", "_excusable_s", "_excused_at", "_left_s", "_pause_credit_s")
 
     def __init__(self) -> None:
         self._left_s = BURST_S
         self._charged_at = -inf
         self._pause_credit_s = 0.0
+        self._excusable_s = EXCUSED_S_MAX
+        self._excused_at = -inf
+
+    def excuse_delay(self, seconds: float, now: float) -> float:
+        """Return how much of a time in which the connection was not read counts towards no timeout."""
+        left_s = min(self._excusable_s + (now - self._excused_at) * EXCUSED_SHARE, EXCUSED_S_MAX)
+        excused_s = min(seconds, left_s)
+        self._excusable_s, self._excused_at = left_s - excused_s, now
+        return excused_s
 
     def excuse_pause(self, seconds: float) -> None:
         """Add the share of a time in which the server did not run, since its resets arrive at once."""

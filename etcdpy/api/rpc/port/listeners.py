@@ -46,6 +46,9 @@ GRPC_OVERHEAD_BYTES = 512 * 1024
 BACKLOG = 4096
 # The most unsent bytes in the kernel, where a small response cannot overtake them. The default is megabytes.
 UNSENT_BYTES_MAX = 256 * 1024
+# The streams of one connection if --max-concurrent-streams is unlimited. A few steps, such as closing the
+# connection, visit them all.
+STREAMS_MAX_DEFAULT = 200_000
 # Initial stream window, as in etcd: the bytes that a client may send before its request is admitted.
 FIRST_WINDOW_BYTES = 65_535
 # Connection receive window: how many bytes can still arrive after we apply backpressure to the streams.
@@ -260,8 +263,9 @@ def _remove(path: str) -> None:
 
 def http2_limits(config: Config) -> Limits:
     """Return the limits of HTTP/2 connections."""
+    streams_max = config.max_concurrent_streams
     return Limits(
-        streams_max=min(config.max_concurrent_streams, Limits().streams_max),
+        streams_max=STREAMS_MAX_DEFAULT if streams_max > Limits().streams_max else streams_max,
         connection_window_bytes=CONNECTION_WINDOW_BYTES,
         first_window_bytes=FIRST_WINDOW_BYTES,
         writable_bytes=WRITABLE_BYTES,
