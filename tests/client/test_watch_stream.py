@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdpy.client import Client, CompactedError, PermissionDenied, Settings, WatchEnded
+from etcdpy.client.errors import TEXT_INVALID_TOKEN, TEXT_PERMISSION_DENIED
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.client.watch.stream import Stage, WatchState, WatchStream, error_from_reason
@@ -72,6 +73,17 @@ def test_creation_without_a_response_is_repeated_from_now() -> None:
     stream.add(pb.WatchCreateRequest(key=b"k"))
     assert [one.start_revision for one in stream.connect()] == [0]
     assert [one.start_revision for one in stream.connect()] == [0]
+
+
+@pytest.mark.parametrize(("reason", "ended"), [(TEXT_INVALID_TOKEN, 10), (TEXT_PERMISSION_DENIED, 2)])
+def test_a_refused_token_ends_the_unsent_watches_at_once(reason: str, ended: int) -> None:
+    stream = ListStream()
+    watches = [stream.add(pb.WatchCreateRequest(key=b"k")) for _ in range(10)]
+    stream.connect()
+    stream.reopen_with_new_token = lambda: False  # type: ignore[method-assign]
+    for _ in range(2):
+        stream.on_response(response(-1, 10, created=True, canceled=True, cancel_reason=reason))
+    assert [watch.error.text for watch in watches if watch.error] == [reason] * ended
 
 
 def test_watch_resumes_after_the_last_event() -> None:

@@ -241,14 +241,17 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _send_creations(self) -> None:
         while self._unsent and (self._keeps_ids or not self._creating):
             watch, _ = self._unsent.popitem(last=False)
-            self._last_id += 1
-            watch.watch_id = self._last_id
-            request = pb.WatchCreateRequest()
-            request.CopyFrom(watch.request)
-            request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
-            request.fragment = watch.needs_fragments
-            self._creating.append(watch)
-            self.send(pb.WatchRequest(create_request=request))
+            self._send_creation(watch)
+
+    def _send_creation(self, watch: WatchState) -> None:
+        self._last_id += 1
+        watch.watch_id = self._last_id
+        request = pb.WatchCreateRequest()
+        request.CopyFrom(watch.request)
+        request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
+        request.fragment = watch.needs_fragments
+        self._creating.append(watch)
+        self.send(pb.WatchRequest(create_request=request))
 
     def _match_creation(self, response: pb.WatchResponse) -> WatchState | None:
         """Return the watch that this `created` response belongs to, and record its server-side id."""
@@ -297,6 +300,10 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         else:
             self._forget_id(watch)
             self._end_watch(watch, error_from_reason(reason))
+            if is_token_refusal_text(reason):
+                # These have the same token, and each refusal would take a round trip.
+                for unsent in list(self._unsent):
+                    self._end_watch(unsent, error_from_reason(reason))
         self.close_if_idle()
 
     def _send_cancel(self, watch: WatchState) -> None:
