@@ -34,6 +34,9 @@ class _Renewal:
     lease_id: int
     changed: Condition
     ttl_s: int | None = None
+    sent_at: float = 0.0
+    responses_before: int = 0
+    """The number of responses that had arrived at `sent_at`."""
 
 
 class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]):
@@ -45,6 +48,7 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
         self._waiting: dict[_Renewal, None] = {}
         self._sent: dict[int, deque[_Renewal]] = {}
         """The unanswered renewals on this stream, by lease id."""
+        self._responses = 0
 
     async def renew(self, lease_id: int, timeout: Timeout, endpoint: str | None) -> int:
         """Renew a lease and return its TTL, which is 0 or less if it does not exist. Raises EtcdError."""
@@ -76,6 +80,7 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
         try:
             if await renewal.changed.wait_for(lambda: renewal not in self._waiting, timeout):
                 return renewal.ttl_s
+            self._leave_silent_member(renewal, timeout or 0.0)
             text = f"lease {lease_id:x} was not renewed in time"
             raise self.last_error or DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED)
         finally:
@@ -83,8 +88,24 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
                 self._end(renewal)
                 self.close_if_idle()
 
+    def _leave_silent_member(self, renewal: _Renewal, timeout: float) -> None:
+        """Move to the next endpoint if nothing has arrived since a renewal that has timed out was sent.
+
+        A renewal that has spent most of its time on an earlier stream says nothing about this member.
+        """
+        with self.lock:
+            target = self._target
+            if self._stream is None or target is None or len(self.caller.endpoints) == 1:
+                return
+            waited_s = time.monotonic() - renewal.sent_at
+            if self._responses > renewal.responses_before or not 0 < timeout / 2 <= waited_s:
+                return
+            self.reopen()
+        self.caller.mark_failed(target)  # the stream does that only if other renewals still need it
+
     def _send_renewal(self, renewal: _Renewal) -> None:
         if self._stream is not None:
+            renewal.sent_at, renewal.responses_before = time.monotonic(), self._responses
             self._sent.setdefault(renewal.lease_id, deque()).append(renewal)
             self.send(pb.LeaseKeepAliveRequest(ID=renewal.lease_id))
 
@@ -104,6 +125,7 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
 
     def on_response(self, response: pb.LeaseKeepAliveResponse) -> None:
         self.confirm_token()
+        self._responses += 1
         if (renewals := self._sent.get(response.ID)) is None:
             return
         renewal = renewals.popleft()

@@ -44,6 +44,8 @@ class PersistentStream(ABC, Generic[Request, Response]):
         self._rpc = rpc
         self._name = name
         self._stream: Stream[Request, Response] | None = None
+        self._target: Endpoint | None = None
+        """The endpoint of the latest stream."""
         self._is_running = False
         self._token = ""
         self._is_token_confirmed = False
@@ -195,7 +197,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
             metadata = caller.metadata(token=self._token, require_leader=caller.settings.require_leader)
             stream = await caller.transport.open_stream(target, self._rpc, metadata)
             with self.lock:
-                self._stream = stream
+                self._stream, self._target = stream, target
                 self.on_open()
                 self.close_if_idle()
             async for response in stream.responses():
