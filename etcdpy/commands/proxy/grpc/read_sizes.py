@@ -7,7 +7,7 @@ flight, the proxy first finds out the size of the next one:
 - If an equal request is in flight, it waits for the size of that response. It cannot use the response itself,
   which may be too old or meant for another user.
 - Otherwise it requests one key. That *sample* completes a list of one key. For a longer list, it shows the
-  number of keys and the size of one.
+  number of keys and the size of one. The others can be far larger, so each counts as a key of unknown size.
 """
 
 from __future__ import annotations
@@ -33,8 +33,10 @@ COPIES: Final = 3
 # The memory for a list of unknown size, and for one key of unknown size.
 LIST_BYTES: Final = 16 * READ_BYTES
 VALUE_BYTES: Final = READ_BYTES
-# The least memory for each key of a sampled list, because the other values can be larger than the sample.
+# Responses up to this size are small. It is also the least memory for a measured read.
 KEY_BYTES: Final = READ_BYTES // 4
+# A sampled list with more keys counts as large, whatever the size of the sample.
+FEW_KEYS: Final = 8
 # The fields with which a member has to load a whole range, even for one key.
 _SLOW_FIELDS: Final = (
     "sort_order",
@@ -102,14 +104,17 @@ class ReadSizes:
     def estimate_from(self, request: Read, sampled: ReadResponse) -> Reservation:
         """Return the reservation for a read, given the response to its sample."""
         limits = [one.limit for one in _ranges(request) if _is_list(one)]
-        expected = size = 0
+        # Large responses raise the estimate for a key, up to about the largest value that a member accepts.
+        unknown_bytes = min(VALUE_BYTES * self._list_bytes // LIST_BYTES, 4 * VALUE_BYTES)
+        expected = size = unknown_keys = 0
         for found in _range_responses(sampled):
             if found.kvs:
                 keys = min(found.count, max(limits)) if min(limits) > 0 else found.count
                 key_bytes = found.kvs[0].ByteSize()
                 expected += keys * key_bytes
-                size += keys * max(KEY_BYTES, COPIES * key_bytes)
-        need = Need.MESSAGE if size < LIST_BYTES and expected <= KEY_BYTES else Need.READ
+                size += COPIES * key_bytes + (keys - 1) * max(unknown_bytes, COPIES * key_bytes)
+                unknown_keys += keys - 1
+        need = Need.MESSAGE if unknown_keys < FEW_KEYS and expected <= KEY_BYTES else Need.READ
         return Reservation(min(max(size, KEY_BYTES), self._list_bytes), need)
 
 
