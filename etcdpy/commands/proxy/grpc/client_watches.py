@@ -27,6 +27,7 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+    from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
     from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
     from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 
@@ -177,10 +178,7 @@ class ClientWatches:
 
     def _start_progress(self) -> None:
         self._is_progress_scheduled = False
-        if self._unreported:
-            # A member drops a request while any watch lags, so the earlier one may never be answered.
-            self.joined.request_progress(self._unreported)
-        elif self._has_progress_request:
+        if self._has_progress_request and not self._unreported:
             self._has_progress_request = False
             self._await_progress({watcher for watcher in self._watchers.values() if watcher.is_open})
 
@@ -287,7 +285,6 @@ class ClientWatch:
     def __init__(self, watches: ClientWatches, request: pb.WatchCreateRequest) -> None:
         key, range_end = watches.joined.namespace.enter_range(request.key, request.range_end)
         self.selection = Selection(key, range_end, request.prev_kv, FILTERS.intersection(request.filters))
-        self.stream = watches.cluster.watch_stream_for(watches.call, request.start_revision)
         self.next_revision = request.start_revision
         self.watch_id = request.watch_id
         self.header = pb.ResponseHeader()
@@ -297,6 +294,10 @@ class ClientWatch:
         self._has_missed_events = False
         self._watches = watches
         self._request = request
+
+    def choose_stream(self) -> ClusterStream:
+        """Return the stream for a new cluster watch with the client's token."""
+        return self._watches.cluster.watch_stream_for(self._watches.call, self.next_revision)
 
     def created(self, header: pb.ResponseHeader) -> None:
         """Queue the `created` response, unless this is an existing watch resuming on a new cluster watch."""

@@ -69,6 +69,9 @@ class ClusterClient(AsyncClient):
         """
         kind = (_select(call, TOKENS), start_revision if start_revision > self.header.revision + 1 else 0)
         stream = self._watch_streams.get(kind)
+        if stream is not None and not stream.takes_watches:
+            self._watch_streams[object()] = stream  # for `has_lost_leader`
+            stream = None
         if stream is None:
             stream = self._watch_streams[kind] = ClusterStream(self.stream_caller_for(call), self.note)
         return stream

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.watch import INVALID_WATCH_ID
-from etcdpy.client.watch.stream import Stage, WatchStream
+from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.client.errors import EtcdError
     from etcdpy.client.transport.caller import Caller
+    from etcdpy.client.watch.stream import WatchState
 
 # A member does not answer a progress request while a watch lags. After this time, the proxy checks for that.
 PROGRESS_WAIT_S: Final = 0.25
+# The pause before a progress request is repeated.
+REPEAT_PAUSE_S: Final = 0.05
+# With this many unanswered progress requests, a stream takes no new watches.
+UNANSWERED_MAX: Final = 8
 # A member always answers this request, with a refusal that has a header. It needs no permission.
 EMPTY_WATCH: Final = pb.WatchCreateRequest(key=b"b", range_end=b"a")
 
@@ -27,6 +33,11 @@ class ClusterStream(WatchStream):
     A progress response does not say which request it answers, and the answer to an earlier request would be
     too old for a later one. So one request is in flight, and all that arrive meanwhile share the next.
 
+    A response says nothing about a watch that was created after its request. It can still arrive between that
+    watch's creation and its events, because etcd's `created` responses overtake events and progress. Nor can
+    a late response be told from a dropped request. But the nth response answers the nth request or a later
+    one. So a watch that was created after n requests ignores the first n responses.
+
     Args:
         note_header: is called with the header of each response.
     """
@@ -36,39 +47,74 @@ class ClusterStream(WatchStream):
         # revision would only create the watch again, with a token that may have expired.
         super().__init__(caller, buffered_events_max=sys.maxsize)
         self._note_header = note_header
-        self._on_sent: dict[Callable[[], None], None] = {}
+        self._askers: dict[Callable[[], bool], None] = {}
         self._is_requesting = False
+        self._asked = asyncio.Event()
         self._answered = asyncio.Event()
+        self._requests = self._responses = 0
+        """The numbers of progress requests and responses since the stream was last opened."""
+        self._earlier_requests: dict[WatchState, int] = {}
+        """For each watch, the number of progress requests that were sent before its creation."""
 
-    def queue_progress_request(self, on_sent: Callable[[], None]) -> None:
-        """Request progress as soon as no earlier request is in flight, and then call `on_sent`."""
-        self._on_sent[on_sent] = None
+    @property
+    def takes_watches(self) -> bool:
+        """Whether new watches should use this stream. Each dropped request delays their first progress."""
+        return self._requests - self._responses < UNANSWERED_MAX
+
+    def queue_progress_request(self, asker: Callable[[], bool]) -> None:
+        """Request progress as soon as no earlier request is in flight.
+
+        `asker` is called before each request, and returns whether it still needs one. A member drops a
+        request if any watch of the stream lags, so the request is repeated until then.
+        """
+        self._askers[asker] = None
+        self._asked.set()
         if not self._is_requesting:
             self._is_requesting = True
             self.caller.transport.run_in_background(self._send_progress_requests(), "progress")
 
     async def _send_progress_requests(self) -> None:
-        while self._on_sent:
-            callbacks, self._on_sent = self._on_sent, {}
+        while askers := [asker for asker in self._askers if asker()]:
+            self._askers = dict.fromkeys(askers)
+            self._asked.clear()
             self._answered.clear()
+            self._requests += 1
             self.request_progress()
-            for on_sent in callbacks:
-                on_sent()
             try:
                 await asyncio.wait_for(self._answered.wait(), PROGRESS_WAIT_S)
             except TimeoutError:
-                await self._wait_for_earlier_responses()
+                await self._wait_for_member()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._asked.wait(), REPEAT_PAUSE_S)
+        self._askers.clear()
         self._is_requesting = False
 
-    async def _wait_for_earlier_responses(self) -> None:
-        """Wait for the response to a new request. An earlier request without one by then was dropped."""
+    async def _wait_for_member(self) -> None:
+        """Wait until the member has read all requests, so that a slow member gets no further ones."""
         if self.is_needed() and not self.caller.is_closed:
             watch = self.add(EMPTY_WATCH)
             await watch.changed.wait_for(lambda: watch.stage is Stage.ENDED, None)
 
+    def on_open(self) -> None:
+        self._requests = self._responses = 0
+        super().on_open()
+
     def on_response(self, response: pb.WatchResponse) -> None:
         self._note_header(response.header)
         super().on_response(response)
-        if response.watch_id == INVALID_WATCH_ID and not response.created:
-            # The tasks of the watches were woken first, so they do not take this response for the next one.
-            self._answered.set()
+
+    def _send_creation(self, watch: WatchState) -> None:
+        self._earlier_requests[watch] = self._requests
+        super()._send_creation(watch)
+
+    def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
+        self._earlier_requests.pop(watch, None)
+        super()._end_watch(watch, error)
+
+    def _deliver_progress(self, revision: int) -> None:
+        self._responses += 1
+        for watch, earlier_requests in self._earlier_requests.items():
+            if watch.stage is Stage.OPEN and earlier_requests < self._responses:
+                self._deliver(watch, ReceivedBatch(revision, [], is_in_order=False))
+        # The tasks of the watches were woken first, so they do not take this response for the next one.
+        self._answered.set()

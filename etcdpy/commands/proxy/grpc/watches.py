@@ -44,17 +44,19 @@ class Watcher(Protocol):
 
     Attributes:
         selection: the events that the client wants.
-        stream: the watch stream to the cluster that carries the client's token.
         next_revision: the first revision that the client has not received; 0 to start from now.
         awaits_progress: whether the client has requested progress, and the watch has not reported it yet.
         is_progress_due: whether that request has also been sent to the cluster.
     """
 
     selection: Selection
-    stream: ClusterStream
     next_revision: int
     awaits_progress: bool
     is_progress_due: bool
+
+    def choose_stream(self) -> ClusterStream:
+        """Return the stream for a new cluster watch with the client's token."""
+        ...
 
     def created(self, header: pb.ResponseHeader) -> None:
         """Called when the cluster has created the watch."""
@@ -87,13 +89,13 @@ class ClusterWatch:
     def __init__(self, watches: JoinedWatches, first: Watcher) -> None:
         self.selection = selection = first.selection
         self.first = first
-        self.stream = first.stream
+        self.stream = first.choose_stream()
         self.watchers = {first: None}
         self.next_revision = 0
         self._watches = watches
         # Progress notifications are filtered per client. `fragment` only allows the stream to request
         # fragments after a response was too large; the proxy makes those for its clients itself.
-        self._state = first.stream.add(
+        self._state = self.stream.add(
             pb.WatchCreateRequest(
                 key=selection.key,
                 range_end=selection.range_end,
@@ -108,6 +110,16 @@ class ClusterWatch:
     def cancel(self) -> None:
         """Cancel the watch on the cluster."""
         self.stream.cancel(self._state)
+
+    def request_progress(self) -> None:
+        """Request progress from the cluster until no client of this watch awaits it."""
+        self.stream.queue_progress_request(self._mark_progress_due)
+
+    def _mark_progress_due(self) -> bool:
+        waiting = [watcher for watcher in self.watchers if watcher.awaits_progress]
+        for watcher in waiting:
+            watcher.progress_requested()
+        return bool(waiting)
 
     async def run(self) -> None:
         """Deliver events until no client is left."""
@@ -135,7 +147,7 @@ class ClusterWatch:
             for watcher in list(self.watchers):
                 if batch.is_in_order:  # lets an idle watch start over after a compaction
                     watcher.next_revision = max(watcher.next_revision, batch.revision + 1)
-                # The answer to an earlier request can arrive after a new watch's creation, before its events.
+                # The answer to another client's earlier request would be too old.
                 if batch.is_in_order or watcher.is_progress_due:
                     watcher.progress(header)
             return
@@ -178,6 +190,8 @@ class JoinedWatches:
         task = asyncio.get_running_loop().create_task(watch.run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        if watcher.awaits_progress:
+            watch.request_progress()
 
     def remove(self, watcher: Watcher) -> None:
         """Stop delivering events to a watcher."""
@@ -200,6 +214,7 @@ class JoinedWatches:
                 self._by_watcher.update(dict.fromkeys(watch.watchers, other))
                 self._forget(watch)
                 self.request_progress(one for one in watch.watchers if one.awaits_progress)
+                watch.watchers = {}
                 return True
         return False
 
@@ -223,7 +238,7 @@ class JoinedWatches:
         """Request a progress notification from the cluster for the given watchers."""
         for watcher in watchers:
             if watcher in self._by_watcher:
-                self._by_watcher[watcher].stream.queue_progress_request(watcher.progress_requested)
+                self._by_watcher[watcher].request_progress()
 
     def _forget(self, watch: ClusterWatch) -> None:
         """Unregister a cluster watch and cancel it."""

@@ -1,0 +1,120 @@
+"""Progress on the proxy's shared streams, with a member that the test plays."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from etcdpy.client import Settings
+from etcdpy.commands.proxy.grpc import cluster_stream
+from etcdpy.commands.proxy.grpc.client_watches import ClientWatches
+from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
+from etcdpy.commands.proxy.grpc.namespace import Namespace
+from etcdpy.commands.proxy.grpc.watches import JoinedWatches
+from etcdpy.proto import rpc_pb2 as pb
+
+REVISION = 100
+WAIT_S = 30
+
+
+class Proxy:
+    """The proxy's watches. The member creates or refuses a watch at once, and sends the rest when told to."""
+
+    def __init__(self, monkeypatch):
+        self.cluster = ClusterClient(Settings())
+        self.cluster.note(pb.ResponseHeader(revision=REVISION))
+        self.joined = JoinedWatches(Namespace(b""))
+        self.progress_requests = asyncio.Queue()
+        self.watches = {}
+        monkeypatch.setattr(cluster_stream, "PROGRESS_WAIT_S", 0)
+        monkeypatch.setattr(cluster_stream, "REPEAT_PAUSE_S", 0)
+        monkeypatch.setattr(ClusterStream, "ensure_running", lambda _: None)
+        monkeypatch.setattr(ClusterStream, "send", lambda stream, request: self._receive(stream, request))
+
+    def _receive(self, stream, request):
+        if request.HasField("progress_request"):
+            self.progress_requests.put_nowait(stream)
+        elif request.HasField("create_request"):
+            creation = request.create_request
+            self.watches[creation.key] = (stream, creation.watch_id)
+            is_refused = creation.range_end == EMPTY_WATCH.range_end
+            asyncio.get_running_loop().call_soon(
+                lambda: respond(stream, creation.watch_id, created=True, canceled=is_refused)
+            )
+
+    async def watch(self, key, start_revision=0):
+        """Create a watch and request progress. Return the queue of the client's further responses."""
+        responses, call = asyncio.Queue(), Mock(pending_bytes=0, metadata={})
+        call.client.shared.is_short = False
+        call.send = lambda data: responses.put_nowait(pb.WatchResponse.FromString(data))
+        call.send_parts = lambda parts: call.send(b"".join(parts))
+        ClientWatches(call, self.cluster, self.joined)
+        creation = {"key": key, "start_revision": start_revision}
+        call.on_message(pb.WatchRequest(create_request=creation).SerializeToString())
+        call.on_message(pb.WatchRequest(progress_request={}).SerializeToString())
+        assert (await responses.get()).created
+        return responses
+
+    async def next_request(self):
+        """Leave the progress requests so far unanswered. Return the stream of the next one."""
+        while not self.progress_requests.empty():
+            self.progress_requests.get_nowait()
+        return await self.progress_requests.get()
+
+
+def respond(stream, watch_id, **fields):
+    stream.on_response(pb.WatchResponse(header={"revision": REVISION}, watch_id=watch_id, **fields))
+
+
+@pytest.fixture
+def run(monkeypatch):
+    async def main(scenario):
+        proxy = Proxy(monkeypatch)
+        async with proxy.cluster, asyncio.timeout(WAIT_S):
+            await scenario(proxy)
+
+    return lambda scenario: asyncio.run(main(scenario))
+
+
+def test_a_late_answer_does_not_overtake_the_events_of_a_newer_watch(run):
+    async def scenario(proxy):
+        await proxy.watch(b"early")
+        stream = await proxy.progress_requests.get()
+        late = await proxy.watch(b"late", start_revision=1)
+        await proxy.next_request()
+        assert proxy.watches[b"late"][0] is stream
+        respond(stream, -1)
+        respond(*proxy.watches[b"late"], events=[{"kv": {"key": b"late", "mod_revision": 2}}])
+        assert (await late.get()).events
+        await proxy.next_request()
+        for _ in range(stream._requests - 1):  # the member was slow, and has dropped none
+            respond(stream, -1)
+        progress = await late.get()
+        assert (progress.watch_id, progress.header.revision) == (-1, REVISION)
+
+    run(scenario)
+
+
+def test_a_dropped_request_is_repeated_until_it_is_answered(run):
+    async def scenario(proxy):
+        responses = await proxy.watch(b"k")
+        for _ in range(3):
+            stream = await proxy.progress_requests.get()
+        respond(stream, -1)
+        assert (await responses.get()).watch_id == -1
+        while stream._is_requesting:
+            await asyncio.sleep(0)
+
+    run(scenario)
+
+
+def test_new_watches_avoid_a_stream_with_many_dropped_requests(run):
+    async def scenario(proxy):
+        await proxy.watch(b"old")
+        for _ in range(cluster_stream.UNANSWERED_MAX):
+            stream = await proxy.progress_requests.get()
+        await proxy.watch(b"new")
+        assert proxy.watches[b"new"][0] is not stream
+
+    run(scenario)
