@@ -60,7 +60,7 @@ FLAGS: Final = (
     Flag("resolver-ttl", 0, "TTL in seconds of the proxy's registered address"),
     Flag("namespace", "", "prefix added to all client keys"),
     Flag("max-send-bytes", 1536 * 1024, "largest request that is sent to the cluster"),
-    Flag("max-recv-bytes", INT32_MAX, "largest response that is accepted from the cluster"),
+    Flag("max-recv-bytes", INT32_MAX, "largest response or watch event that is accepted from the cluster"),
     Flag("dial-keepalive-time", Seconds(0), "interval between pings to the cluster (0 disables them)"),
     Flag("dial-keepalive-timeout", Seconds(20), "time to wait for the cluster to answer a ping"),
     Flag("permit-without-stream", False, "ping the cluster even when no RPC is active"),
