@@ -9,6 +9,8 @@
     text_input      encodings, quotes and lists in user input
     escaping        makes untrusted text safe to print
     redaction       removes passwords from URLs and messages
+    addresses       the host in a client's address
+    repeats         limits how often an event is logged
     systems         which features run on this operating system
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources

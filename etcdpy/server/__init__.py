@@ -5,6 +5,7 @@
     linearizable_reads          reads that wait for a read index (lease renewals use `quorum_contact`)
     leader_monitor, lost_proposals, forwarded_proposals     what happens around a leader change
     member_api                  what clients can request; also `logins`, `membership_changes` and `downgrade`
+    account_log                 log lines about users, roles, failed logins and rejected tokens
     peer_api, peers             what peers can request, and what the member needs from the peer port
     runtime, platform           assemble a member from a clock, a disk and threads, real or simulated
     damage_guard                what clients get from a member whose database is damaged

@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChangeType
 from etcdpy.server import member_log
+from etcdpy.server.account_log import ACCOUNT_KINDS, log_change, version_of
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.server.agreement.trail import Trail
     from etcdpy.server.background.tasks import BackgroundTasks
     from etcdpy.server.member import Member
+    from etcdpy.state.auth import AuthInfo
     from etcdpy.storage.backend import BackendError
 
 # How long a member keeps running after applying its own removal. This lets it respond to the client that
@@ -40,6 +42,7 @@ if TYPE_CHECKING:
 REMOVED_STOP_DELAY_S: Final = 1.0
 # Request kinds for which building the response can cost much more than performing the writes.
 _READING_KINDS: Final = frozenset({"txn", "delete_range"})
+_ACCOUNT_KINDS: Final = ACCOUNT_KINDS  # compiled code looks up an imported name at each use
 # Each 4 KiB of entry data counts as one extra row in the step budget.
 _ROW_BYTES_SHIFT: Final = 12
 _NAME: Final = "entries"
@@ -223,14 +226,25 @@ class CommittedEntries:
             if decoded is None:
                 return True
             kind, request, info = decoded
-            needs_response = kind not in _READING_KINDS or entry.data in self._pending
-            result = applier.apply(kind, request, info, entry.index, needs_response, self.rows_left + 1)
+            if kind in _ACCOUNT_KINDS:
+                result = self._change_account(kind, request, info, entry.index)
+            else:
+                needs_response = kind not in _READING_KINDS or entry.data in self._pending
+                result = applier.apply(kind, request, info, entry.index, needs_response, self.rows_left + 1)
         self.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
         if result is not None:
             self._answer(entry, applier.kind_name, request, result)
         elif applier.needs_flush:
             self._flush()
         return result is not None
+
+    def _change_account(self, kind: str, request: Any, info: AuthInfo, index: int) -> Result | None:
+        state = self._member.state
+        before = version_of(state.auth)
+        result = state.applier.apply(kind, request, info, index, True, self.rows_left + 1)
+        if version_of(state.auth) != before:
+            log_change(self._member.log, kind, request, info.username)
+        return result
 
     def _flush(self) -> None:
         """Flush earlier entries before a large entry is staged, then resume the large entry."""

@@ -4,6 +4,8 @@
 the same on every member, except for `UnreadableResponse`, and is returned in the request's `Result`.
 """
 
+from typing import Any
+
 
 class ServerError(Exception):
     """Base class for the errors that a member uses to reject a request."""
@@ -59,6 +61,18 @@ class TooManyRequests(ServerError):
 
 class NoSpace(ServerError):
     """The quota is exceeded, or the NOSPACE alarm is active."""
+
+
+class AppliedWithoutSpace(NoSpace):
+    """A write has exceeded this member's quota. It was applied anyway, to match the members with more space.
+
+    Attributes:
+        response: what the write has done. Its large ranges cannot be read.
+    """
+
+    def __init__(self, response: Any) -> None:
+        super().__init__()
+        self.response = response
 
 
 class NoRoomToDelete(ServerError):

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
+from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.text_input import BOM
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.server.caller_queue import CallerQueue
@@ -84,6 +85,12 @@ class Logins:
     def _log_in(
         self, request: pb.AuthenticateRequest, done: Done, caller: Caller | None, prefix: str = ""
     ) -> None:
+        def refuse(error: AuthError) -> None:
+            # Clients with a password also log in while authentication is off.
+            if self._member.state.auth.is_enabled:
+                self._member.failure_log.failed_login(request.name, "" if caller is None else caller.peer)
+            done(Result(error=error))
+
         def compared(is_right: bool | None, error: Exception | None) -> None:
             if error is not None:
                 done(Result(error=error))
@@ -93,8 +100,7 @@ class Logins:
                 # Earlier releases kept the password file's byte order mark in the root password.
                 self._log_in(request, done, caller, BOM)
             else:
-                self._member.log.warn("invalid authentication was requested", user=request.name)
-                done(Result(error=AuthFailed()))
+                refuse(AuthFailed())
 
         def applied(result: Result) -> None:
             if result.error is None and not self._has_hash(request.name, hashed):
@@ -105,7 +111,7 @@ class Logins:
         try:
             hashed = self._member.state.auth.password_hash_of(request.name)
         except AuthError as refusal:
-            done(Result(error=refusal))
+            refuse(refusal)
             return
         compare = partial(passwords.password_matches, prefix + request.password, hashed)
         self._add(_Job(compare, compared, caller), request.name)
@@ -136,7 +142,7 @@ class Logins:
         host = ""
         if job.caller is not None:
             job.caller.on_cancel = partial(self._remove, job)
-            host, job.connection = _host_of(job.caller.peer), job.caller.transport or job.caller.peer
+            host, job.connection = host_of(job.caller.peer), job.caller.transport or job.caller.peer
         self._waiting[job.connection] += 1
         self._queue.add(job, host, self._names.setdefault(job.connection, username), job.connection)
         self._start_next()
@@ -175,10 +181,3 @@ class _Job:
     @property
     def is_abandoned(self) -> bool:
         return self.caller is not None and self.caller.closed
-
-
-def _host_of(peer: str) -> str:
-    """Return the host part of an address, which may or may not include a port."""
-    if peer.startswith("["):
-        return peer[1:].partition("]")[0]
-    return peer.partition(":")[0] if peer.count(":") == 1 else peer

@@ -17,6 +17,7 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Role
 from etcdpy.server import member_log
+from etcdpy.server.account_log import FailureLog
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.requests import wrap_request
 from etcdpy.server.counters import MemberMetrics
@@ -120,6 +121,7 @@ class Member:
         self.clock = platform.clock
         self.scheduler = platform.scheduler
         self.log = log
+        self.failure_log = FailureLog(log, platform.clock)
         self.on_failure = on_failure
         self.metrics = MemberMetrics()
         self.applied_index = node.applied

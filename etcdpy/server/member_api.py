@@ -76,6 +76,7 @@ class MemberApi:
         self.state: State = member.state
         self.clock = member.clock
         self.metrics = member.metrics
+        self.failure_log = member.failure_log
         self.propose = self._propose  # an attribute, because tracing replaces it
         self.propose_entry = member.propose_entry
         self.confirm_read = member.confirm_read

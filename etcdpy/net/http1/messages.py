@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from urllib.parse import parse_qs, unquote
 
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
+from etcdpy.net.http1.listening import join_host_port
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
@@ -243,6 +244,12 @@ class Request(ABC):
         """IP address of the client, empty for a unix socket."""
         peer = self.get_extra_info("peername")
         return str(peer[0]) if isinstance(peer, tuple) else ""
+
+    @property
+    def peer(self) -> str:
+        """Address and port of the client, for logs."""
+        peer = self.get_extra_info("peername")
+        return join_host_port(peer[0], peer[1]) if isinstance(peer, tuple) else "unix"
 
     def reply(self, response: Response) -> None:
         """Send a complete response."""

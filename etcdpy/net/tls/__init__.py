@@ -6,6 +6,7 @@ files, member_files  reading of PEM files, with their error messages; the check 
 verifier             the verdict on a remote certificate, from `chains`, `identity` and `flaws`
 chains               path building, with `signatures`, `name_constraints`, `policies` and `syntax`
 identity             common names, alternative names and revocation lists
+presented            the name in a connected client's certificate
 flaws                what etcd rejects, but we accept with a warning
 certificates         self-signed certificates (`--auto-tls`)
 tunnel               a local tunnel that gives grpcio our verification

@@ -100,7 +100,7 @@ class Console:
             return refusal
         body = await request.body.read(BODY_BYTES_MAX)
         client = client_of(request, self._backpressure)
-        call = GatewayCall(request.path, metadata_of(request.headers), request.remote, None, client)
+        call = GatewayCall(request.path, metadata_of(request.headers), request.peer, None, client)
         try:
             return await self._call(request, call, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway

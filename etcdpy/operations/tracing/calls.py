@@ -42,6 +42,7 @@ class TracedCall(Call):
     def __init__(self, call: Call, span: Span) -> None:
         super().__init__(call.path, call.metadata, call.peer, call.deadline, call.client)
         self.counts = call.counts
+        self.observation = call.observation
         self.span = span
         self._call = call
         self._has_ended = False

@@ -207,8 +207,7 @@ class TracedRouter(Router):
 
     def start(self, method: Method, call: Call, data: bytes = b"") -> None:
         """Trace the call and pass it to its method."""
-        if self.clock is not None:
-            call.started_at = self.clock()  # timing uses the original call, not the wrapper
+        self.follow(method, call, data)  # the original call ends, not the wrapper
         super().start(method, self._tracing.start_call(call), data)
 
 

@@ -12,12 +12,20 @@ from typing import TYPE_CHECKING, Any, Final
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import DecodedPut, ShortTxn, nested_txns
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.request_kinds import RequestKind
 from etcdpy.server.apply.short_writes import EMPTY_RESPONSE, apply_delete_key, apply_short_txn
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.server.apply.txn import apply_put
-from etcdpy.server.errors import Corrupt, NoSpace, NotSupported, ServerError, UnreadableResponse
+from etcdpy.server.errors import (
+    AppliedWithoutSpace,
+    Corrupt,
+    NoSpace,
+    NotSupported,
+    ServerError,
+    UnreadableResponse,
+)
 from etcdpy.server.proposals import Result
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.version import Version
@@ -150,7 +158,7 @@ class Applier:
                 self.check_allowed(kind, request, info)
             quota = self._quota
             self._fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
-            self._needs_response = needs_response and self._fits
+            self._needs_response = needs_response
             response = kind.apply(request)
         except CorruptStore as damage:  # not named `error`: in compiled code, a variable has only one type
             # This is fatal: if this member rejected the request, it would miss a write that its peers apply.
@@ -190,7 +198,9 @@ class Applier:
         if error is None:
             if self._fits:
                 return Result(response, None, self._store.revision)
-            error = NoSpace()  # The request was applied anyway, to match the members that have more space.
+            if isinstance(response, LargeTxnResponse):
+                response.close()
+            error = AppliedWithoutSpace(response)
         if not isinstance(error, Compacted):  # etcd counts Compacted as a success
             kind.failed += 1
         return Result(None, error, self._store.revision)

@@ -64,6 +64,16 @@ T = TypeVar("T")
 _WriteSteps = Generator[int | Signal, None, T]
 
 
+class Revoked:
+    """The empty response of a LeaseRevoke, and the number of keys that it has deleted."""
+
+    def __init__(self, keys: int) -> None:
+        self.keys = keys
+
+    def SerializeToString(self) -> bytes:  # noqa: N802  # as in protobuf
+        return b""
+
+
 class SteppedWrite:
     """A request in progress. Call `delete_range`, `txn` or `revoke`, then `resume` until it finishes.
 
@@ -164,7 +174,8 @@ class SteppedWrite:
 
     def _revoke(self, lease_id: int) -> _WriteSteps[Response]:
         lessor = self._lessor
-        yield from self._begin_writing(lessor.count_keys(lease_id), [])
+        count = lessor.count_keys(lease_id)
+        yield from self._begin_writing(count, [])
         # Sorting many keys would block for too long, so a staged revoke reads them in order from the store,
         # although that is slower overall.
         keys: Iterable[bytes] = (
@@ -176,7 +187,7 @@ class SteppedWrite:
             yield 1
         left = lessor.revoke(lease_id)
         assert not left, f"{len(left)} keys of the lease {lease_id:x} are not attached in the store"
-        return pb.LeaseRevokeResponse()
+        return Revoked(count)
 
     def _begin_writing(self, rows: int, deletes: list[DecodedDelete]) -> _WriteSteps[None]:
         """Start staging if `rows` plus the rows in the deleted ranges are too many for one step."""

@@ -84,7 +84,7 @@ class BackgroundTasks:
         self.repair = Repair(
             member, peers.calls, platform, where.snap_dir, where.wal_dir, self.comparison.standing
         )
-        self._leases = LeaseExpiry(member, timer)
+        self.leases = LeaseExpiry(member, timer)
         self._versions = VersionMonitor(member, peers.calls)
         self._snapshots = RaftSnapshots(
             member, storage, disk, self.transfers, platform.limits, self._log_compacting
@@ -103,7 +103,7 @@ class BackgroundTasks:
         self.force_flag.tick(now, len(member.state.membership))
         self._versions.tick(now)
         self.corruption.tick(now)
-        self._leases.tick(now)
+        self.leases.tick(now)
         self.compactions.tick(now)
         entry = member.state.extension.due_entry(now) if member.is_leader else None
         if entry is not None:

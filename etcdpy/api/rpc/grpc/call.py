@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.api.rpc.grpc.errors import RpcError
+    from etcdpy.api.rpc.grpc.observation import Observation
 
 
 # The low-water mark for `on_writable`. It is small compared with what a fast client reads in one round trip,
@@ -55,6 +56,7 @@ class Call(ABC):
         client: the backpressure state of the RPC's connection.
         deadline: the client's deadline in event loop time, or None.
         counts: the metrics counters for this method and client version.
+        observation: follows the RPC for a log, or None. The transport reports the response and the end to it.
         started_at: when the handler was invoked, or 0 if RPCs are not timed.
     """
 
@@ -63,6 +65,7 @@ class Call(ABC):
         "counts",
         "deadline",
         "metadata",
+        "observation",
         "on_cancel",
         "on_half_close",
         "on_message",
@@ -87,6 +90,7 @@ class Call(ABC):
         self.deadline = deadline
         self.counts = UNCOUNTED
         self.started_at = 0.0
+        self.observation: Observation | None = None
         self.on_message: Callable[[bytes], None] | None = None
         self.on_half_close: Callable[[], None] | None = None
         self.on_cancel: Callable[[], None] | None = None

@@ -10,8 +10,6 @@ As in etcd, RPCs that the router rejects are counted, but RPCs that fail before 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import GO_NAMES, Code
@@ -19,7 +17,7 @@ from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES
 from etcdpy.foundation.metrics import Family, Histogram, labels
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterable, Iterator
 
     from etcdpy.api.rpc.grpc.router import Method
 
@@ -46,19 +44,10 @@ _CLIENT_RECEIVED: Final = "The total number of bytes received from grpc clients.
 _CLIENT_SENT: Final = "The total number of bytes sent to grpc clients."
 
 
-@dataclass(frozen=True, slots=True)
-class SlowCallWarning:
-    """A threshold for slow RPCs, and the callback that receives the duration of each slow one."""
-
-    threshold_s: float
-    warn: Callable[[float], None]
-
-
 class CallCounts:
     """Counters for one method and client version, updated by the transports and the router."""
 
-    def __init__(self, slow: SlowCallWarning | None = None) -> None:
-        self.slow = slow
+    def __init__(self) -> None:
         self.started = 0
         self.refused = 0
         """RPCs that the router rejected early. `etcd_server_client_requests_total` excludes them."""
@@ -76,8 +65,6 @@ class CallCounts:
 
     def ended(self, seconds: float) -> None:
         """Record the duration of a call that has ended."""
-        if self.slow is not None and seconds > self.slow.threshold_s:
-            self.slow.warn(seconds)
         if self.handling is None:
             self.handling = Histogram(HANDLING_BOUNDS)
         self.handling.observe(seconds)
@@ -128,13 +115,6 @@ class CallMetrics:
         self._by_method: dict[str, dict[str, CallCounts]] = {method.path: {} for method in methods}
         self._methods = {method.path: method for method in methods}
         self._versions: set[str] = set()
-        self._slow: dict[str, SlowCallWarning] = {}
-
-    def set_slow_call_warning(self, threshold_s: float, warn: Callable[[str, float], None]) -> None:
-        """Call `warn(path, seconds)` for each unary RPC slower than the threshold. Needs `Router.clock`."""
-        for path, method in self._methods.items():
-            if method.kind.has_one_response:
-                self._slow[path] = SlowCallWarning(threshold_s, partial(warn, path))
 
     def counts(self, method: Method | None, version: str | None) -> CallCounts:
         """Return the counters for a method and a client version."""
@@ -148,7 +128,7 @@ class CallMetrics:
         by_version = self._by_method[method.path]
         found = by_version.get(version)
         if found is None:
-            found = by_version[version] = CallCounts(self._slow.get(method.path))
+            found = by_version[version] = CallCounts()
         return found
 
     def families(self, *, extensive: bool) -> Iterator[Family]:

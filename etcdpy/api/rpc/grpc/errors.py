@@ -208,6 +208,7 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     errors.DowngradeInProcess: (_FAILED, "etcdserver: cluster has a downgrade job in progress"),
     errors.UnknownMethod: (_UNKNOWN, "etcdserver: unknown method"),
 }
+TABLE[errors.AppliedWithoutSpace] = TABLE[errors.NoSpace]
 
 # Status codes for errors that etcd does not have. The message comes from the exception.
 _OWN_CODES: dict[type[Exception], Code] = {

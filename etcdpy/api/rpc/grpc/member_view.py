@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.proto import rpc_pb2
     from etcdpy.proto.usage_pb2 import UsageRequest
+    from etcdpy.server.account_log import FailureLog
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
     from etcdpy.server.counters import MemberMetrics
@@ -122,6 +123,10 @@ class MemberView(RoutedMember, Protocol):
     @property
     def metrics(self) -> MemberMetrics:
         """Counters of this member."""
+
+    @property
+    def failure_log(self) -> FailureLog:
+        """The log of failed logins and rejected tokens."""
 
     def clock(self) -> float:
         """Return monotonic time in seconds."""

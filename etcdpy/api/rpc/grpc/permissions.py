@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedTxn, MessageTxn, convert_delete
-from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
+from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, InvalidAuthToken, UserEmpty
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -51,7 +51,11 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
     auth = member.state.auth
     token = token_of(call)
     if token is not None:
-        info = auth.identify(token)
+        try:
+            info = auth.identify(token)
+        except InvalidAuthToken:
+            member.failure_log.rejected_token(call.peer)
+            raise
     elif member.config.client_cert_auth and GATEWAY_MARK not in call.metadata:
         name = call.certificate_name
         # An empty common name is treated as an unknown user.
@@ -61,6 +65,8 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
     client = call.client
     if not client.waiting:
         client.user = info.username
+    if call.observation is not None:
+        call.observation.identified(info.username)
     return info
 
 
@@ -71,6 +77,8 @@ def busiest_user(member: MemberView, calls: Sequence[Call]) -> str:
     tokens = [token_of(call) for call in calls]
     token = Counter(tokens).most_common(1)[0][0]
     try:
+        if token is not None:  # `auth_info` would log an expired token again at each tick
+            return member.state.auth.identify(token).username
         return auth_info(member, calls[tokens.index(token)]).username
     except AuthError:
         return ""

@@ -19,6 +19,7 @@ from etcdpy.api.rpc.grpc.backpressure import WRITE_BYTES_MAX, Backpressure, Need
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED, CallMetrics
 from etcdpy.api.rpc.grpc.errors import FAULTS, Unprocessed, to_rpc_error, unknown_path
+from etcdpy.api.rpc.grpc.observation import Observation
 from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto.rpc_pb2 import RangeRequest
@@ -84,6 +85,9 @@ class Method:
     on_learner: OnLearner = OnLearner.NEVER
     writes: bool = False
     while_damaged: bool = False
+
+
+Observe = Callable[[Method, Call, bytes], Observation | None]
 
 
 class LeaderRequirement:
@@ -155,7 +159,9 @@ class Router:
         self._methods = {method.path: streams.track(method) for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
-        """The clock for timing RPCs. Set only for `--metrics=extensive` or slow request warnings."""
+        """The clock for timing RPCs. Set only for `--metrics=extensive`."""
+        self.observe: Observe | None = None
+        """Called with each new RPC and its request, if a log follows the RPCs."""
         self._services = frozenset(path[1:].rpartition("/")[0] for path in self._methods)
         self.leader_requirement = LeaderRequirement(member)
         self.checks: list[Callable[[], None]] = [self.leader_requirement.check, streams.check]
@@ -189,8 +195,8 @@ class Router:
         member, metadata, counts = self._member, call.metadata, call.counts
         counts.started += 1
         counts.received_bytes += len(data)
-        if self.clock is not None:
-            call.started_at = self.clock()
+        if self.clock is not None or self.observe is not None:
+            self.follow(method, call, data)
         try:
             if not member.is_capable:
                 raise NotCapable
@@ -224,6 +230,13 @@ class Router:
                 method.handler(call, data)
         except FAULTS as error:
             _fail(method, call, data, error)
+
+    def follow(self, method: Method, call: Call, data: bytes) -> None:
+        """Start to time and to observe a call, as far as that is enabled."""
+        if self.clock is not None:
+            call.started_at = self.clock()
+        if self.observe is not None and call.observation is None:
+            call.observation = self.observe(method, call, data)
 
     def _check_not_aside(self, method: Method) -> None:
         """Raise Unprocessed if this member has stepped aside. A call that has waited is checked again."""

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from etcdpy.api.rpc.http.gateway import OLD_PREFIX, PREFIX
 from etcdpy.net.http1.responses import error_response
+from etcdpy.net.tls.presented import presented_name
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ class HttpAccess:
             self._checks_common_names
             and request.path.startswith(_GATEWAYS)
             and self._member.state.auth.is_enabled
-            and _has_common_name(request)
+            and presented_name(request.transport)
         ):
             return error_response(400, _COMMON_NAME_IGNORED)
         return None
@@ -126,11 +127,3 @@ def _parse_origin(origin: str) -> tuple[str, str]:
 def _quoted(text: str) -> str:
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return f'"{escaped}"'
-
-
-def _has_common_name(request: Request) -> bool:
-    from etcdpy.net.tls.identity import common_name  # lazy: avoids loading `cryptography` without TLS
-
-    connection = request.get_extra_info("ssl_object")
-    certificate = None if connection is None else connection.getpeercert(binary_form=True)
-    return certificate is not None and common_name(certificate) != ""

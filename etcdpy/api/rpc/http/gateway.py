@@ -166,7 +166,7 @@ class Gateway:
     def _new_call(self, request: Request, route: Route, metadata: dict[str, str]) -> GatewayCall:
         """Create the `GatewayCall` for an HTTP request."""
         client = client_of(request, self._router.backpressure)
-        call = GatewayCall(route.method.path, metadata, request.remote, None, client)
+        call = GatewayCall(route.method.path, metadata, request.peer, None, client)
         call.transport = request.transport
         return call
 

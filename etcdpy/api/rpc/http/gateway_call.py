@@ -82,6 +82,8 @@ class GatewayCall(Call):
 
     def reply(self, message: bytes) -> None:
         """Queue the response of a unary RPC and end the RPC."""
+        if self.observation is not None:
+            self.observation.replying(len(message), message)
         self.send(message)
         self.finish()
 
@@ -123,6 +125,8 @@ class GatewayCall(Call):
 
     def start_long_reply(self, size: int) -> None:
         """Start a large response. It is either converted to JSON incrementally or buffered in full."""
+        if self.observation is not None:
+            self.observation.replying(size, None)
         if self.range_json is None:
             self._long_reply = BytesIO()
             self._reserve(self.copies * size)
@@ -158,6 +162,8 @@ class GatewayCall(Call):
             # Break the reference cycles between the call and the service.
             self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
             self._count(status.code)
+            if self.observation is not None:
+                self.observation.ended(None if status.code is Code.OK else status)
             self._readable.set()
             self._changed.set()
             if self._timer is not None:

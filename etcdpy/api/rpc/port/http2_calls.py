@@ -16,6 +16,7 @@ from etcdpy.api.rpc.grpc.backpressure import NARROW_WINDOW_BYTES, SMALL_BYTES, C
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED
 from etcdpy.api.rpc.grpc.errors import (
+    CALLER_CANCELED,
     CALLER_DEADLINE,
     REPLY_BYTES_MAX,
     Code,
@@ -25,12 +26,13 @@ from etcdpy.api.rpc.grpc.errors import (
     to_rpc_error,
 )
 from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
-from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, percent_encode, read_route
+from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, read_route
 from etcdpy.api.rpc.grpc.router import Kind
 from etcdpy.api.rpc.port.abandoned_calls import CANCELS_PER_STEP, Remains
 from etcdpy.api.rpc.port.http2_requests import Http2Requests
 from etcdpy.api.rpc.port.redirection import redirect
-from etcdpy.net.http2 import ErrorCode, PreparedHeaders, prepare_headers
+from etcdpy.api.rpc.port.trailers import failure_trailers
+from etcdpy.net.http2 import ErrorCode, prepare_headers
 from etcdpy.proto.wire.integers import read_u32
 from etcdpy.server.errors import TooManyRequests
 
@@ -48,8 +50,6 @@ LARGE_REPLY_BYTES: Final = 16 * 1024
 REQUEST_BACKLOG_BYTES: Final = 8 << 20
 # Maximum request messages of one stream that are delivered per scheduler step.
 MESSAGES_PER_STEP: Final = 8
-_PREPARED_FAILURES_MAX: Final = 512
-_PREPARED_TEXT_MAX: Final = 256
 
 # The prefixes of short messages, by size. Their first byte, 0, means uncompressed.
 _PREFIXES: Final = [size.to_bytes(PREFIX_BYTES, "big") for size in range(1024)]
@@ -353,6 +353,7 @@ class Http2Call(Call):
         self.on_writable = None
         self.counts = route.counts if is_whole else UNCOUNTED  # replaced when the handler is invoked
         self.started_at = 0.0
+        self.observation = None
         self.route = route
         self.stream_id = stream_id
         self.reader: MessageReader | None = None
@@ -512,7 +513,7 @@ class Http2Call(Call):
             self._count_end_of_messages()
             self._count_failure(None)
             self._abandon()
-            self._end()
+            self._end(CALLER_CANCELED)
             if on_cancel is not None:
                 on_cancel()
 
@@ -569,6 +570,8 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += size
+        if self.observation is not None:
+            self.observation.replying(size, message)
         engine = connection.engine
         prefix = _PREFIXES[size] if size < len(_PREFIXES) else size.to_bytes(PREFIX_BYTES, "big")
         if size <= LARGE_REPLY_BYTES:
@@ -595,6 +598,8 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += length
+        if self.observation is not None:
+            self.observation.replying(length, None)
         engine.sender.send_headers(self.stream_id, _RESPONSE)
         engine.sender.send_many_parts(self.stream_id, b"\0" + length.to_bytes(4, "big") + head, parts, size)
         engine.sender.send_headers(self.stream_id, _OK, end_stream=True)
@@ -611,6 +616,8 @@ class Http2Call(Call):
         self._sent_headers = True
         self._connection.engine.sender.send_headers(self.stream_id, _RESPONSE)
         self.counts.reply_bytes += size
+        if self.observation is not None:
+            self.observation.replying(size, None)
         self._unsent_bytes = PREFIX_BYTES + size
         self.continue_long_reply([b"\0" + size.to_bytes(4, "big")])
 
@@ -699,9 +706,9 @@ class Http2Call(Call):
         if isinstance(error, Unprocessed) and not self._sent_headers:
             redirect(self, self.stream_id, error, self._connection.engine, self._connection.clock())
         else:
-            trailers = _failure(error.code, error.message, self._sent_headers)
+            trailers = failure_trailers(error.code, error.message, self._sent_headers)
             self._connection.engine.sender.send_headers(self.stream_id, trailers, end_stream=True)
-        self._end()
+        self._end(error)
         self._connection.schedule_flush()
 
     def _reset(self) -> None:
@@ -711,7 +718,7 @@ class Http2Call(Call):
         """
         self._count_failure(Code.INTERNAL)
         self._connection.engine.sender.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
-        self._end()
+        self._end(RpcError(Code.INTERNAL, "the response is incomplete"))
         self._connection.schedule_flush()
 
     def _count_end_of_messages(self) -> None:
@@ -724,7 +731,7 @@ class Http2Call(Call):
         """Count a failed call. `code` is None if the client has cancelled it."""
         self.counts.failed[Code.CANCELED if code is None else code] += 1
 
-    def _end(self) -> None:
+    def _end(self, error: RpcError | None = None) -> None:
         """Mark the call as closed and release its resources."""
         connection = self._connection
         if self.started_at:
@@ -748,6 +755,8 @@ class Http2Call(Call):
             pass
         if self.deadline is not None:
             connection.deadlines.discard(self)
+        if self.observation is not None:
+            self.observation.ended(error)
 
     def memory_of(self, size: int, part: object) -> int:
         """Return `size`, or 0 if `part` is already queued on any connection."""
@@ -772,22 +781,3 @@ class Http2Call(Call):
     def transport(self) -> Transport | None:
         """The client's connection."""
         return self._connection.transport
-
-
-_failures: dict[tuple[int, str, bool], PreparedHeaders] = {}
-
-
-def _failure(code: int, message: str, after_headers: bool) -> PreparedHeaders:
-    """Return the trailers for an error status. The encoded trailers of common errors are cached."""
-    key = (code, message, after_headers)
-    prepared = _failures.get(key)
-    if prepared is None:
-        fields = [("grpc-status", str(int(code))), ("grpc-message", percent_encode(message))]
-        if not after_headers:
-            fields = [(":status", "200"), ("content-type", "application/grpc"), *fields]
-        prepared = prepare_headers(fields)
-        if len(message) <= _PREPARED_TEXT_MAX:
-            if len(_failures) >= _PREPARED_FAILURES_MAX:
-                _failures.clear()
-            _failures[key] = prepared
-    return prepared

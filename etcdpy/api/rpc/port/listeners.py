@@ -20,7 +20,6 @@ from etcdpy.api.rpc.port.overload_report import OverloadReport
 from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
-from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, start_listeners
 from etcdpy.net.http1.server import HttpServer
@@ -60,8 +59,6 @@ EXTENSIVE = "extensive"
 # The `--log-level` value that enables the pprof endpoints.
 DEBUG = "debug"
 TICK_S = 1.0
-# The default of --warning-unary-request-duration.
-UNARY_WARNING_S = 0.3
 STOP_GRACE_S = 1.0
 
 
@@ -203,26 +200,8 @@ class Listeners:
             port.tick(now)
         self.port.report_slowed_clients()
 
-    def _enable_slow_call_warnings(self) -> None:
-        """Log slow RPCs if `--warning-unary-request-duration` is set explicitly.
-
-        This is off by default, because it requires timing every RPC.
-        """
-        threshold_s = self._config.warning_unary_request_duration_s
-        if threshold_s == UNARY_WARNING_S and not self._config.is_set("warning-unary-request-duration"):
-            return
-
-        def warn(path: str, seconds: float) -> None:
-            fields = {"time spent": duration_text(seconds), "response type": path}
-            self._log.warn("request stats", **fields)
-
-        # Avoid the event loop's clock, which may not advance while a large response is being built.
-        self._router.clock = time.perf_counter
-        self._router.metrics.set_slow_call_warning(threshold_s, warn)
-
     async def start(self) -> None:
         """Start accepting client connections."""
-        self._enable_slow_call_warnings()
         await start_listeners(self._servers)
         if not self._timers:
             await self.start_metrics()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.api.rpc.grpc.request_log import with_request_log
 from etcdpy.api.rpc.http.access import HttpAccess
 from etcdpy.api.rpc.http.debug import log_level_route, pprof_routes, vars_route
 from etcdpy.api.rpc.http.gateway import Gateway
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import CallTracing, Method
+    from etcdpy.api.rpc.grpc.router import CallTracing, Method, Observe
     from etcdpy.api.rpc.port.port import PortLimits
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
@@ -37,6 +38,7 @@ def member_listeners(
     routes: Mapping[str, Handler] | None = None,
     tracing: CallTracing | None = None,
     methods: Iterable[Method] = (),
+    observe: Observe | None = None,
 ) -> Listeners:
     """Return the client listeners of a member.
 
@@ -45,6 +47,7 @@ def member_listeners(
         raft_status: returns the `raft.status` value for `/debug/vars`.
         routes: additional HTTP endpoints for the client port.
         methods: additional gRPC methods.
+        observe: follows the RPCs for the audit log.
     """
     router = make_router(
         member,
@@ -53,6 +56,7 @@ def member_listeners(
         tracing=tracing,
         further=methods,
     )
+    router.observe = with_request_log(config, log, observe)
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
     health = HealthEndpoints(member)

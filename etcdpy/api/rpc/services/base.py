@@ -68,9 +68,12 @@ class Service:
         member, client = self._member, call.client
         info = auth_info(member, call) if member.state.auth.is_enabled else None
         cost = client.start_write(len(data))
+        record = None if call.observation is None else call.observation.proposing(kind, data)
 
         def applied(result: Result) -> None:
             client.end_write(cost)
+            if record is not None:
+                record(result)
             if done is None:
                 self.send_result(call, result)
             else:

@@ -44,6 +44,7 @@ class InternalCall(Call):
         """Create an internal call that inherits the metadata and deadline of `caller`, the client's RPC."""
         super().__init__(path, caller.metadata, caller.peer, caller.deadline, caller.client)
         self.caller = caller
+        self.observation = caller.observation
         self._on_response = on_response
         self._on_error = on_error
         self._closed = False

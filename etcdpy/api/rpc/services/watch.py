@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.api.rpc.grpc.errors import FAULTS, Code, to_rpc_error
+from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
@@ -126,12 +126,12 @@ class WatchStream:
 
     def _create(self, request: WatchCreateRequest) -> None:
         if request.start_revision < 0:
-            self._reject(NEGATIVE_START)
+            self._reject(request, NEGATIVE_START)
             return
         if self._member.state.auth.is_enabled:
-            reason = self._permission_error(request)
-            if reason:
-                self._reject(reason)
+            refusal = self._permission_error(request)
+            if refusal is not None:
+                self._reject(request, str(refusal), refusal)
                 return
         watch_id = request.watch_id or self._free_id()
         try:
@@ -148,19 +148,21 @@ class WatchStream:
                 progress_notify=request.progress_notify,
             )
         except EmptyWatchRange:
-            self._reject(EMPTY_RANGE)
+            self._reject(request, EMPTY_RANGE)
             return
         if watch_id in self._watchers:
             self._hub.cancel(watcher)
-            self._reject(DUPLICATE_ID)
+            self._reject(request, DUPLICATE_ID)
             return
         if not request.watch_id:
             self._next_id = watch_id + 1
         self._watchers[watch_id] = watcher
+        if self._call.observation is not None:
+            self._call.observation.watching(request, None)
         self._send_created(WatchResponse(watch_id=watch_id, created=True))
 
-    def _permission_error(self, request: WatchCreateRequest) -> str:
-        """Return etcd's error text if the user may not read the whole range, otherwise an empty string.
+    def _permission_error(self, request: WatchCreateRequest) -> RpcError | None:
+        """Return etcd's error if the user may not read the whole range.
 
         Permissions are checked only here: a later change does not end a watch.
         """
@@ -170,10 +172,10 @@ class WatchStream:
             # open-ended range must not be checked as a single key (CVE-2026-73499).
             self._member.state.auth.check_read(info, request.key or b"\0", request.range_end)
         except (InvalidAuthToken, AuthOldRevision, UserEmpty) as error:
-            return str(to_rpc_error(error))
+            return to_rpc_error(error)
         except AuthError:
-            return str(to_rpc_error(PermissionDenied()))
-        return ""
+            return to_rpc_error(PermissionDenied())
+        return None
 
     def _free_id(self) -> int:
         free = self._next_id
@@ -181,7 +183,9 @@ class WatchStream:
             free += 1
         return free
 
-    def _reject(self, reason: str) -> None:
+    def _reject(self, request: WatchCreateRequest, reason: str, status: RpcError | None = None) -> None:
+        if self._call.observation is not None:
+            self._call.observation.watching(request, status or RpcError(Code.INVALID_ARGUMENT, reason))
         self._send_created(
             WatchResponse(watch_id=INVALID_WATCH_ID, created=True, canceled=True, cancel_reason=reason)
         )
