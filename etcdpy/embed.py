@@ -81,7 +81,9 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.tls import PeerTls
     from etcdpy.api.rpc.port.listeners import Listeners
     from etcdpy.foundation.metrics import Family
+    from etcdpy.net.http1.messages import Handler
     from etcdpy.net.srv_records import SrvResolver
+    from etcdpy.operations.audit.audit import Audit
     from etcdpy.operations.backup.archiver.service import Backup
     from etcdpy.operations.tracing.tracing import Tracing
     from etcdpy.state.cluster.bootstrap import Cluster
@@ -176,10 +178,8 @@ class Server:
         self._console = (
             Console(config, self.api, time.time_ns, self._metric_families) if config.has_console else None
         )
-        self._routes = {
-            **(V2Api(self.api, statistics).routes() if statistics is not None else {}),
-            **(self._console.routes() if self._console is not None else {}),
-        }
+        self._statistics = statistics
+        self._audit: Audit | None = None
         self.backup: Backup | None = None
         self._lost_protections = list(backup_settings.lost_protections(config, self.member.state.backend))
         for flag in self._lost_protections:
@@ -201,6 +201,21 @@ class Server:
         backup.attach(self._runtime, self._platform)
         self.backup = backup
 
+    def attach_audit(self, audit: Audit) -> None:
+        """Record requests in an audit log, which `stop` closes. Call this before `serve`."""
+        self._runtime.background.leases.on_result = audit.lease_expired
+        self._audit = audit
+
+    def _routes(self) -> dict[str, Handler]:
+        """Return the optional HTTP endpoints of the client port."""
+        routes: dict[str, Handler] = {}
+        if self._statistics is not None:
+            observer = None if self._audit is None else self._audit.v2
+            routes |= V2Api(self.api, self._statistics, observer).routes()
+        if self._console is not None:
+            routes |= self._console.routes()
+        return routes
+
     async def serve(self) -> None:
         """Start the member, wait until it has published its attributes, then open the client port."""
         published = self._loop.create_future()
@@ -214,9 +229,10 @@ class Server:
             self.log,
             families=self._metric_families,
             raft_status=lambda: raft_status(self.member.node),
-            routes=self._routes,
+            routes=self._routes(),
             methods=() if self.backup is None else self.backup.methods,
             tracing=self._tracing,
+            observe=None if self._audit is None else self._audit.observer(self.api),
         )
         self._runtime.raft_loop.on_turn_end = self._listeners.port.flush_queue.flush
         await self._listeners.bind()
@@ -339,6 +355,8 @@ class Server:
                 lost.add("backup-retention")
         if lost or self.backup is not None:
             yield backup_settings.protection_family(lost)
+        if self._audit is not None:
+            yield from self._audit.families()
         yield from process_families()
 
     async def _check_data(self) -> None:
@@ -394,6 +412,8 @@ class Server:
             await self.backup.stop()
         self.member.stop()
         await self.peers.stop()
+        if self._audit is not None:
+            await self._audit.close()
         self._logins_pool.shutdown(wait=False, cancel_futures=True)
         self._disk.close_kernel()
         await self._loop.run_in_executor(None, self._disk.close)
@@ -437,7 +457,9 @@ async def start(
     backup = _backup(config, log)
     bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
+    audit = None
     try:
+        audit = _audit(config, log)  # before a join, which changes the cluster
         tls = _peer_tls(config, log)
         has_data = bootstrap.has_data(config)
         local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
@@ -451,8 +473,12 @@ async def start(
             server = Server(config, log, None if has_data else await find_cluster(config, log, tls, srv), tls)
     except BaseException:
         os.close(lock)
+        if audit is not None:
+            await audit.close()
         raise
     server.lock = lock
+    if audit is not None:
+        server.attach_audit(audit)
     server.root_password = root_password
     try:
         if backup is not None:
@@ -462,6 +488,14 @@ async def start(
         await server.stop()
         raise
     return server
+
+
+def _audit(config: Config, log: Logger) -> Audit | None:
+    if not config.audit_log_path:
+        return None
+    from etcdpy.operations.audit.audit import Audit
+
+    return Audit(config, log)
 
 
 async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> None:

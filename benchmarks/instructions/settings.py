@@ -136,6 +136,14 @@ def alone(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases("alone", loads.stream, loads.delete)
 
 
+def audited(directory: Path, python: str) -> Iterator[Case]:
+    """Like `alone`, with an audit log."""
+    with _started(directory, python, free_ports(2), f"--audit-log-path={directory}/audit.log") as members:
+        loads = members.loads(members.counted.client_port)
+        loads.fill()
+        yield from members.cases("audited", loads.put, loads.txn, loads.single_put, loads.get)
+
+
 def secured(directory: Path, python: str) -> Iterator[Case]:
     """One member with TLS and auth. The user is named by a certificate, and has the rights for a prefix."""
     authority = Authority(directory / "pki")
@@ -204,4 +212,11 @@ def idle(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases("leader", idle_second)
 
 
-SETTINGS = {"alone": alone, "secured": secured, "three": three, "large": large, "idle": idle}
+SETTINGS = {
+    "alone": alone,
+    "audited": audited,
+    "secured": secured,
+    "three": three,
+    "large": large,
+    "idle": idle,
+}

@@ -282,6 +282,16 @@ groups:
         {{ $labels.instance }} has failed {{ $value }} times in a row to remove old files, so the archive grows.
         Its log has the reason.
 
+  - alert: EtcdAuditLinesDropped
+    expr: increase(etcdpy_audit_dropped_lines_total[1h]) > 0
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdauditlinesdropped
+      description: >-
+        {{ $labels.instance }} has served requests that are missing from its audit log, because the output was
+        blocked or its volume was full.
+
   - alert: EtcdFewFileDescriptors
     expr: process_open_fds{job=~".*etcd.*"} / process_max_fds > 0.8
     for: 10m

@@ -45,6 +45,7 @@ tests:
   - {series: 'etcd_debugging_server_alarms{job="etcd", instance="a", server_id="1", alarm_type="NOSPACE"}', values: 0x60}
   - {series: 'etcdpy_volume_size_bytes{job="etcd", instance="a", volume="data"}', values: 1000x60}
   - {series: 'etcdpy_volume_available_bytes{job="etcd", instance="a", volume="data"}', values: 300x60}
+  - {series: 'etcdpy_audit_dropped_lines_total{job="etcd", instance="a"}', values: 5x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 100x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 7776000x60}
@@ -97,6 +98,7 @@ tests:
   - {series: 'etcdpy_scrub_last_pass_timestamp_seconds{job="etcd", instance="a"}', values: 0x60}
   - {series: 'etcdpy_scrub_period_seconds{job="etcd", instance="a"}', values: 86400x60}
   - {series: 'process_start_time_seconds{job="etcd", instance="a"}', values: -300000x60}
+  - {series: 'etcdpy_audit_dropped_lines_total{job="etcd", instance="a"}', values: 0+1x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 86400x70}
@@ -105,6 +107,7 @@ tests:
     eval_time: 60m
     exp_samples:
     - {labels: '{alertname="EtcdAlarm"}', value: 1}
+    - {labels: '{alertname="EtcdAuditLinesDropped"}', value: 1}
     - {labels: '{alertname="EtcdBacklogPersists"}', value: 1}
     - {labels: '{alertname="EtcdBackupDamaged"}', value: 1}
     - {labels: '{alertname="EtcdBackupFails"}', value: 1}

@@ -50,6 +50,7 @@ CLIENT_URL_DEFAULT = Url("http://localhost:2379")
 INITIAL_CLUSTER_DEFAULT = f"{NAME_DEFAULT}={PEER_URL_DEFAULT}"
 V2_DEPRECATION_DEFAULT = "write-only"
 ROTATION_DEFAULT = '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
+AUDIT_LEVELS = ("admin", "writes", "all")
 
 DATA_DIR = path(DATA_DIR_DEFAULT)
 WAL_DIR: ValueType[Path | None] = path(None)
@@ -479,6 +480,34 @@ class LoggingFlags:
 
 
 @dataclass(kw_only=True, init=False, repr=False, eq=False)
+class AuditFlags:
+    """Audit log"""
+
+    audit_log_path: str = flag(
+        STRING,
+        "",
+        "Record requests with their user and outcome in this file, or with '-' on standard output.",
+    )
+    audit_log_level: str = flag(
+        choice(*AUDIT_LEVELS),
+        "writes",
+        "What the audit log records: 'admin' (accounts, members, maintenance, logins, lack of rights), "
+        "'writes' (also changes of keys and leases) or 'all' (also reads and new watches).",
+    )
+    audit_log_maxsize: int = flag(UINT, 100, "Size in megabytes at which the audit log is rotated.")
+    audit_log_maxbackup: int = flag(UINT, 10, "Number of rotated audit logs to keep. 0 keeps all.")
+    audit_log_skip_users: tuple[str, ...] = flag(
+        REPEATED,
+        (),
+        "Leave out the successful reads and writes of these users. A caller without a user is known by the "
+        "common name of its certificate.",
+    )
+    audit_log_skip_prefixes: tuple[str, ...] = flag(
+        REPEATED, (), "Leave out successful reads and writes of the keys with these prefixes."
+    )
+
+
+@dataclass(kw_only=True, init=False, repr=False, eq=False)
 class BackupFlags:
     """Continuous backup"""
 
@@ -571,6 +600,7 @@ SECTIONS = (
     AuthFlags,
     MonitoringFlags,
     LoggingFlags,
+    AuditFlags,
     BackupFlags,
     TracingFlags,
     FeatureFlags,

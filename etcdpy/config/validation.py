@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from etcdpy.config.flags import NAME_DEFAULT
+from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
@@ -90,6 +90,7 @@ def check(config: Config) -> None:
     if not config.advertise_client_urls:
         raise UnsetAdvertiseClientUrls
     _check_compaction_mode(config)
+    _check_audit(config)
     _check_backup(config)
     _check_tracing(config)
     _check_features(config)
@@ -229,6 +230,12 @@ def _check_compaction_mode(config: Config) -> None:
         raise ConfigError("undefined auto-compaction-mode")
     if mode not in ("periodic", "revision"):
         raise ConfigError(f'unknown auto-compaction-mode "{mode}"')
+
+
+def _check_audit(config: Config) -> None:
+    if config.audit_log_level not in AUDIT_LEVELS:
+        levels = ", ".join(AUDIT_LEVELS)
+        raise ConfigError(f'unknown --audit-log-level "{config.audit_log_level}"; write one of: {levels}')
 
 
 def _check_backup(config: Config) -> None:

@@ -4,6 +4,7 @@
     join        `--join`: a member without data bootstraps a cluster, joins one or replaces itself
     doctor      collects what the members report, compares it, and suggests remedies
     console     the web console
+    audit       the audit log: who has sent which request, and what came of it
     tracing     OpenTelemetry spans for client requests
 
 `etcdpy.embed` connects them to a member; the member and its ports never import them. They add no entry types

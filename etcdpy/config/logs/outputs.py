@@ -155,7 +155,10 @@ class RotatedFile(FileSink):
                     # Keep writing to the oversized file, and retry after another `maxsize` megabytes.
                     self._bytes = 0
             self._bytes += len(line)
-            return super().write(line)
+            return self._append(line)
+
+    def _append(self, line: bytes) -> bool:
+        return super().write(line)
 
     def close(self) -> None:
         with self._lock:

@@ -32,6 +32,7 @@ _ROUND_TRIPS: Final = "etcd_network_peer_round_trip_time_seconds"
 _SENT_BYTES: Final = "etcd_network_peer_sent_bytes_total"
 _WRITABLE_BYTES: Final = "etcdpy_volume_writable_bytes"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
+_DROPPED_AUDIT_LINES: Final = "etcdpy_audit_dropped_lines_total"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
     rf"|{_SENT_BYTES}|process_start_time_seconds|etcdpy_)\w*+)"
@@ -103,6 +104,7 @@ def parse_metrics(text: str) -> Metrics:
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         slowed_clients=int(value("etcdpy_clients_slowed")),
+        dropped_audit_lines=int(value(_DROPPED_AUDIT_LINES)) if series[_DROPPED_AUDIT_LINES] else None,
         lost_backup_flags=tuple(
             one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
         ),

@@ -115,6 +115,7 @@ class Metrics:
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
         flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
             line is known.
+        dropped_audit_lines: None if the member has no audit log.
     """
 
     member_id: int = 0
@@ -140,6 +141,7 @@ class Metrics:
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()
     slowed_clients: int = 0
+    dropped_audit_lines: int | None = None
     integrity: Integrity = Integrity()
 
 

@@ -25,6 +25,8 @@ PAGES: Final = {
     "even-size": "grow.md",
     "mixed-versions": "upgrade.md",
     "different-flags": "doctor.md#flags-that-should-be-equal",
+    "partial-audit": "audit.md#turn-the-audit-log-on",
+    "audit-lines-dropped": "alerts.md#etcdauditlinesdropped",
     "different-clusters": "repair.md#two-clusters-where-one-should-be",
     "split-cluster": "repair.md#two-clusters-where-one-should-be",
     "duplicate-member": "repair.md#two-clusters-where-one-should-be",

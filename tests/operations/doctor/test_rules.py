@@ -186,6 +186,8 @@ THIRD_MEMBER = [
     ("quota", {"status": {"dbSize": 1700 * MB, "dbSizeInUse": 1000 * MB}, "metrics": {"keys": 5000}}),
     ("", {"status": {"dbSize": 1600 * MB, "dbSizeInUse": 1000 * MB}, "metrics": {"keys": 5000}}),
     ("different-flags", {"status": {"dbSizeQuota": -1}}),
+    ("partial-audit", {"metrics": {"dropped_audit_lines": 0}}),
+    ("audit-lines-dropped partial-audit", {"metrics": {"dropped_audit_lines": 3}}),
     ("different-data", {"status": revision(4999), "contact": {"revision_before": 4999}}),
     ("", {"status": revision(5001), "contact": {"revision_before": 5000}}),
     ("different-histories", {"metrics": {"history_id": 2}, "contact": NO_READ, "status": {"leader": 0}}),

@@ -10,25 +10,30 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
 from etcdpy.api.v2.growth import GrowthCheck
 from etcdpy.api.v2.http import key_requests
 from etcdpy.api.v2.http.members import V2Members
+from etcdpy.api.v2.http.observer import recorded_result
 from etcdpy.api.v2.http.statistics import V2Stats
 from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Event
 from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed
+from etcdpy.server.errors import NoSpace
+from etcdpy.server.proposals import Result, ignore_result
 from etcdpy.state.cluster.member import go_json
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.v2.http.key_requests import KeysRequest
+    from etcdpy.api.v2.http.observer import V2Observer
     from etcdpy.api.v2.raft_statistics import Statistics
     from etcdpy.api.v2.store import V2Watcher
     from etcdpy.net.http1.messages import Handler, Request
+    from etcdpy.proto.etcdserver_pb2 import Request as StoreRequest
+    from etcdpy.server.proposals import Done
 
 # A path that ends with a slash also matches all paths below it.
 PATHS = ("/v2/keys", "/v2/keys/", "/v2/members", "/v2/members/", "/v2/machines", "/v2/stats/")
@@ -52,9 +57,12 @@ _WITHOUT_VALUE = frozenset((V2Action.SET, V2Action.CREATE, V2Action.UPDATE, V2Ac
 class V2Api:
     """Serves requests below `/v2/`."""
 
-    def __init__(self, member: MemberView, statistics: Statistics) -> None:
+    def __init__(
+        self, member: MemberView, statistics: Statistics, observer: V2Observer | None = None
+    ) -> None:
         self._member = member
-        self._members = V2Members(member)
+        self._observer = observer
+        self._members = V2Members(member, observer)
         self._growth = GrowthCheck()
         self._stats = V2Stats(member, statistics)
 
@@ -83,26 +91,31 @@ class V2Api:
                 await _read_form(request),
                 store.now_ns,
             )
-            if parsed.wait and not parsed.quorum:
+            is_watch = parsed.wait and not parsed.quorum
+            record: Done = ignore_result
+            if self._observer is not None:
+                record = self._observer.key_request(request, parsed.request, is_watch=is_watch)
+            if is_watch:
+                record(Result())
                 await self._send_events(request, parsed)
                 return None
-            return self._event_response(await self._execute(parsed), parsed)
+            return self._event_response(await self._execute(parsed, record), parsed)
         except V2Error as error:
             return self._error_response(error)
         except _OTHER_ERRORS as error:
             reason = to_rpc_error(self._member.guard.explain(error)).message
             return self._error_response(V2Error(V2Code.RAFT_INTERNAL, reason))
 
-    async def _execute(self, parsed: KeysRequest) -> V2Event:
+    async def _execute(self, parsed: KeysRequest, record: Done) -> V2Event:
         request = parsed.request
         if request.Method == "HEAD" or (request.Method == "GET" and not parsed.quorum):
+            record(Result())
             return store_of(self._member.state).get(
                 request.Path, recursive=request.Recursive, is_sorted=request.Sorted
             )
         if request.Method == "GET":
             request.Method = "QGET"
-        self._growth.check(self._member.state, request)
-        result = await result_of(partial(self._member.propose_entry, partial(encode_entry, request)))
+        result = await recorded_result(partial(self._propose, request), record)
         if result.error is not None:
             try:
                 raise result.error
@@ -111,6 +124,14 @@ class V2Api:
         assert isinstance(result, V2Result), result
         assert result.event is not None, f"{request.Method} without an event"
         return result.event
+
+    def _propose(self, request: StoreRequest, done: Done) -> None:
+        try:
+            self._growth.check(self._member.state, request)
+        except NoSpace as refusal:
+            done(Result(error=refusal))
+        else:
+            self._member.propose_entry(partial(encode_entry, request), done)
 
     def _headers(self, index: int) -> dict[str, str]:
         return {

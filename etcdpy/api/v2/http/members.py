@@ -6,10 +6,12 @@ import json
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.api.callbacks import result_of
+from etcdpy.api.v2.http.observer import recorded_result
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.proposals import Result, ignore_result
+from etcdpy.state.auth import UserEmpty
 from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import go_json
 from etcdpy.state.cluster.membership import MemberExists, MemberNotFound, MemberRemoved, PeerUrlExists
@@ -17,8 +19,10 @@ from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.v2.http.observer import V2Observer
     from etcdpy.net.http1.messages import Request
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.membership_changes import MemberChange
+    from etcdpy.server.proposals import Done
 
 PREFIX = "/v2/members"
 MACHINES = "/v2/machines"
@@ -38,8 +42,9 @@ class _HttpError(Exception):
 class V2Members:
     """Handles requests to `/v2/members` and `/v2/machines`."""
 
-    def __init__(self, member: MemberView) -> None:
+    def __init__(self, member: MemberView, observer: V2Observer | None = None) -> None:
         self._member = member
+        self._observer = observer
 
     async def handle(self, request: Request, path: str) -> Response:
         """Route a request by path and method."""
@@ -55,6 +60,7 @@ class V2Members:
             return error_response(405, "Method Not Allowed", headers)
         try:
             if request.method != "GET" and self._member.state.auth.is_enabled:
+                self._recorder(request, None)(Result(error=UserEmpty()))
                 raise _HttpError(401, "Insufficient credentials")  # the v2 API has no tokens
             response = await self._handlers[request.method](self, request, tail)
         except _HttpError as error:
@@ -84,7 +90,7 @@ class V2Members:
         return _json(200, _fields(leader))
 
     async def _add(self, request: Request, tail: str) -> Response:
-        result = await self._change(pb.MemberAddRequest(peerURLs=await _peer_urls(request)))
+        result = await self._change(request, pb.MemberAddRequest(peerURLs=await _peer_urls(request)))
         if isinstance(result.error, (MemberExists, PeerUrlExists)):
             raise _HttpError(409, str(result.error))
         _check_result(result)
@@ -93,7 +99,7 @@ class V2Members:
 
     async def _remove(self, request: Request, tail: str) -> Response:
         identity = _parse_member_id(tail)
-        result = await self._change(pb.MemberRemoveRequest(ID=identity))
+        result = await self._change(request, pb.MemberRemoveRequest(ID=identity))
         if isinstance(result.error, MemberRemoved) or self._is_removed(identity, result):
             raise _HttpError(410, f"Member permanently removed: {tail}")
         if isinstance(result.error, MemberNotFound):
@@ -106,7 +112,9 @@ class V2Members:
 
     async def _update(self, request: Request, tail: str) -> Response:
         identity = _parse_member_id(tail)
-        result = await self._change(pb.MemberUpdateRequest(ID=identity, peerURLs=await _peer_urls(request)))
+        result = await self._change(
+            request, pb.MemberUpdateRequest(ID=identity, peerURLs=await _peer_urls(request))
+        )
         if isinstance(result.error, PeerUrlExists):
             raise _HttpError(409, str(result.error))
         if isinstance(result.error, MemberNotFound):
@@ -114,10 +122,12 @@ class V2Members:
         _check_result(result)
         return Response(204)
 
-    async def _change(
-        self, request: pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest
-    ) -> Result:
-        return await result_of(partial(self._member.change_members, request))
+    async def _change(self, request: Request, change: MemberChange) -> Result:
+        record = self._recorder(request, change)
+        return await recorded_result(partial(self._member.change_members, change), record)
+
+    def _recorder(self, request: Request, change: MemberChange | None) -> Done:
+        return ignore_result if self._observer is None else self._observer.member_change(request, change)
 
     _handlers = {"GET": _list, "POST": _add, "DELETE": _remove, "PUT": _update}  # noqa: RUF012  # never modified
 

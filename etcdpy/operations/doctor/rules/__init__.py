@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, MemberRow, Report, Severity, Unchecked
 from etcdpy.operations.doctor.rules import (
+    audit,
     availability,
     backup,
     damage,
@@ -50,6 +51,7 @@ RULES: Final = (
     backup.check_backup,
     availability.check_versions,
     settings.check_flags,
+    audit.check_audit,
     data.check_sizes,
     data.check_history,
     overload.check_slowed_clients,

@@ -1,0 +1,102 @@
+"""A member's audit log: opens it, keeps its timers and metrics, and closes it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.errors import to_rpc_error
+from etcdpy.config.logs.outputs import ROTATED_MEGABYTES_DEFAULT, Rotation
+from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.metrics import Family
+from etcdpy.operations.audit.calls import CallAudit, outcome_of_failure, revocation_fields
+from etcdpy.operations.audit.lines import id_field
+from etcdpy.operations.audit.output import Writer, open_output
+from etcdpy.operations.audit.recorder import CHANGED, REFUSED, WRITES, Recorder
+from etcdpy.operations.audit.v2 import V2Audit
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.grpc.router import Observe
+    from etcdpy.config.logs.logger import Logger
+    from etcdpy.config.settings import Config
+    from etcdpy.server.proposals import Result
+
+TICK_S: Final = 1.0
+# Repeated refusals are summed up, and lost lines reported in the ordinary log, once in this many ticks.
+PERIOD_TICKS: Final = 10
+
+
+class Audit:
+    """The audit log of one member.
+
+    Raises:
+        ConfigError: the file cannot be opened.
+    """
+
+    def __init__(self, config: Config, log: Logger) -> None:
+        self._log = log.bind(path=config.audit_log_path)
+        size_megabytes = config.audit_log_maxsize or ROTATED_MEGABYTES_DEFAULT
+        rotation = Rotation(size_megabytes=size_megabytes, backups_max=config.audit_log_maxbackup)
+        try:
+            self._writer = Writer(*open_output(config.audit_log_path, rotation))
+        except OSError as error:
+            reason = error.strerror or error
+            raise ConfigError(f"cannot open --audit-log-path {config.audit_log_path}: {reason}") from error
+        self._recorder = Recorder(config, self._writer)
+        self._calls: CallAudit | None = None
+        self._ticks = self._logged_lines = 0
+        self.v2 = V2Audit(self._recorder)
+        self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
+
+    def observer(self, member: MemberView) -> Observe:
+        """Return the router's hook."""
+        self._calls = CallAudit(self._recorder, member)
+        return self._calls.observe
+
+    def lease_expired(self, lease_id: int, result: Result) -> None:
+        """Record the result of a revocation that this member has proposed as the leader."""
+        outcome = CHANGED if result.error is None else outcome_of_failure(result.error)
+        if outcome != REFUSED:  # a client has revoked the lease first
+            error = None if result.error is None else to_rpc_error(result.error)
+            subject, nobody = id_field("lease", lease_id), self._recorder.caller("", "", "")
+            fields = revocation_fields(result.response, result.revision)
+            self._recorder.record(WRITES, "lease_expire", subject, nobody, error, outcome, fields)
+
+    def _tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
+        self._recorder.tick()
+        self._ticks += 1
+        if self._ticks % PERIOD_TICKS:
+            return
+        self._recorder.end_period()
+        if self._writer.is_failing:
+            self._log.warn("cannot write the audit log; its lines wait in memory")
+        self._warn_of_lost_lines(self._recorder.dropped_lines)
+
+    def _warn_of_lost_lines(self, total: int) -> None:
+        count, self._logged_lines = total - self._logged_lines, total
+        if count:
+            self._log.warn(
+                "dropped audit lines because the output was blocked or failed", dropped_lines=count
+            )
+
+    def families(self) -> Iterator[Family]:
+        """Yield the metrics. A member without an audit log has none of them."""
+        text = "Lines written to the audit log."
+        yield Family.single("etcdpy_audit_written_lines_total", "counter", text, self._writer.written_lines)
+        text = "Audit lines that were dropped because the output was blocked or failed."
+        yield Family.single("etcdpy_audit_dropped_lines_total", "counter", text, self._recorder.dropped_lines)
+
+    async def close(self) -> None:
+        """Write what is left, waiting at most a second. Call this after the member has stopped."""
+        self._timer.cancel()
+        recorder = self._recorder
+        for lines in () if self._calls is None else self._calls.unfinished:
+            list(lines)
+        recorder.end_period()
+        recorder.report_dropped()
+        await asyncio.to_thread(self._writer.close)
+        self._warn_of_lost_lines(recorder.dropped_lines + recorder.queued_lines - self._writer.written_lines)

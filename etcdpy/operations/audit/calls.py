@@ -1,0 +1,344 @@
+"""Follows RPCs for the audit log, and decides their outcomes.
+
+A call that has proposed something is recorded when that is applied, even if the client has left by then.
+Any other call is recorded when it ends.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.api.rpc.grpc.errors import FAULTS, TABLE, Code, to_rpc_error
+from etcdpy.api.rpc.grpc.observation import Observation
+from etcdpy.api.rpc.grpc.permissions import token_of
+from etcdpy.api.rpc.grpc.request_decoding import decode_request
+from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.net.tls.presented import presented_name
+from etcdpy.operations.audit import operations, txns
+from etcdpy.operations.audit.lines import id_field, key_field, range_fields
+from etcdpy.operations.audit.recorder import ALL, CHANGED, LACK_OF_RIGHTS, REFUSED, UNCHANGED, UNKNOWN, WRITES
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.wire.fast_requests import fast_decode_put
+from etcdpy.server import errors
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
+from etcdpy.server.apply.stepped_write import Revoked
+from etcdpy.state.auth import AuthError
+from etcdpy.state.lease import LeaseError
+from etcdpy.state.mvcc import Compacted, FutureRevision
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.errors import RpcError
+    from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.grpc.router import Method
+    from etcdpy.operations.audit.operations import Operation
+    from etcdpy.operations.audit.recorder import Caller, Recorder
+    from etcdpy.server.proposals import Done, Response, Result
+
+# A Txn can have 100,000 operations. It gets this many lines in one step of the scheduler.
+STEP_LINES: Final = 256
+_WRITE_KINDS: Final = {
+    "put": operations.PUT,
+    "delete_range": operations.DELETE,
+    "txn": operations.TXN,
+    "lease_grant": operations.LEASE_GRANT,
+    "lease_revoke": operations.LEASE_REVOKE,
+}
+_BY_PATH: Final = operations.BY_PATH
+_PUT: Final = operations.PUT
+_WATCH: Final = operations.WATCH
+# After any other error, a proposal may have been applied, or may still be.
+_CERTAIN_REFUSALS: Final[tuple[type[Exception], ...]] = (
+    AuthError,
+    LeaseError,
+    Compacted,
+    FutureRevision,
+    errors.InvalidRequest,
+    errors.RequestTooLarge,
+    errors.TooManyRequests,
+    errors.NoSpace,
+    errors.Corrupt,
+)
+# The work of a call that ends with one of these may go on.
+_UNCERTAIN_CODES: Final = frozenset((Code.CANCELED, Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.UNKNOWN))
+_NOT_STARTED: Final = LACK_OF_RIGHTS | {TABLE[error][1] for error in (errors.NoLeader, errors.NoSpace)}
+
+
+class CallAudit:
+    """Creates the observations of a member's RPCs.
+
+    Attributes:
+        unfinished: the lines of large Txns that are not recorded yet.
+    """
+
+    def __init__(self, recorder: Recorder, member: MemberView) -> None:
+        self.recorder = recorder
+        self.member = member
+        self.unfinished: set[Iterator[None]] = set()
+
+    def observe(self, method: Method, call: Call, data: bytes) -> Observation | None:
+        operation = _BY_PATH.get(call.path)
+        return None if operation is None else AuditedCall(self, operation, call, data)
+
+    def record_in_steps(self, lines: Iterator[None]) -> None:
+        """Run a generator that records one line for each item."""
+        if len(list(islice(lines, STEP_LINES))) == STEP_LINES:
+            self.unfinished.add(lines)
+            self.member.work.add(lambda: self.record_in_steps(lines))
+        else:
+            self.unfinished.discard(lines)
+
+
+class AuditedCall(Observation):
+    """One RPC. It keeps no reference to its `Call`, which refers to it."""
+
+    def __init__(self, audit: CallAudit, operation: Operation, call: Call, data: bytes) -> None:
+        self.audit = audit
+        self.operation = operation
+        self.data = data
+        self.error: RpcError | None = None
+        self._remote = call.peer
+        # A certificate never identifies the user of a gateway call, but it does say who has connected.
+        is_gateway = isinstance(call, GatewayCall)
+        self._certificate = presented_name(call.transport) if is_gateway else call.certificate_name or ""
+        self._token = token_of(call) if call.metadata else None
+        self._user = ""
+        self._has_proposed = False
+
+    def identified(self, user: str) -> None:
+        self._user = user
+
+    def caller(self) -> Caller:
+        auth = self.audit.member.state.auth
+        if not self._user and self._token is not None and auth.is_enabled:
+            try:  # the call was refused before its token was checked
+                self._user = auth.identify(self._token).username
+            except AuthError:
+                self._token = None
+        return self.audit.recorder.caller(self._user, self._certificate, self._remote)
+
+    def proposing(self, kind: str, data: bytes) -> Done | None:
+        self._has_proposed = True
+        return _Proposal(self, _WRITE_KINDS.get(kind, self.operation), data).record
+
+    def watching(self, request: pb.WatchCreateRequest, refusal: RpcError | None) -> None:
+        recorder, key, range_end = self.audit.recorder, request.key, request.range_end
+        if refusal is None and recorder.level < ALL:
+            return
+        subject = range_fields(key, range_end) + self.via(_WATCH)
+        outcome = UNCHANGED if refusal is None else REFUSED
+        is_skipped = recorder.skips_range(key, range_end)
+        recorder.record(ALL, "watch", subject, self.caller(), refusal, outcome, is_skipped=is_skipped)
+
+    def via(self, operation: Operation) -> str:
+        """Return the field that names the call, if it has started this operation for its client."""
+        return "" if operation is self.operation else f',"via":"{self.operation.name}"'
+
+    def ended(self, error: RpcError | None) -> None:
+        self.error = error
+        operation, recorder = self.operation, self.audit.recorder
+        if self._has_proposed or operation is _WATCH or (error is None and operation.level > recorder.level):
+            return
+        request = _decode(operation, self.data)
+        operation = operations.with_action(operation, request)
+        if operation is operations.LOGIN:
+            self._user, self._token = "" if request is None else request.name, None
+        if operation is operations.TXN and request is not None:
+            outcome = _outcome_of_call(error, changes=_first_write(request) is not None)
+            self.audit.record_in_steps(_unapplied_txn(recorder, request, "", self.caller(), error, outcome))
+            return
+        outcome = _outcome_of_call(error, changes=operation.changes)
+        is_skipped = operation is operations.GET and request is not None and _is_skipped(recorder, request)
+        subject = operation.subject(request)
+        recorder.record(
+            operation.level, operation.name, subject, self.caller(), error, outcome, is_skipped=is_skipped
+        )
+
+
+class _Proposal:
+    """A request that a call has proposed."""
+
+    def __init__(self, call: AuditedCall, operation: Operation, data: bytes) -> None:
+        self._call = call
+        self._operation = operation
+        self._data = data
+
+    def record(self, result: Result) -> None:
+        call, operation, failure = self._call, self._operation, result.error
+        recorder = call.audit.recorder
+        if failure is None:
+            if operation.level > recorder.level:
+                return
+            put = fast_decode_put(self._data) if operation is _PUT and call.operation is _PUT else None
+            if put is not None:  # the usual write, without the cost of a protobuf message
+                subject = key_field("key", put.key) + id_field("lease", put.lease)
+                revision = f',"revision":{result.revision}'
+                is_skipped = recorder.skips_range(put.key, b"")
+                recorder.record(
+                    WRITES,
+                    "put",
+                    subject,
+                    call.caller(),
+                    call.error,
+                    CHANGED,
+                    revision,
+                    is_skipped=is_skipped,
+                )
+            else:
+                self._record_applied(result.response, result.revision, call.error)
+        elif isinstance(failure, errors.AppliedWithoutSpace):
+            self._record_applied(failure.response, result.revision, call.error or to_rpc_error(failure))
+        else:
+            self._record_failed(to_rpc_error(failure), outcome_of_failure(failure))
+
+    def _record_applied(self, response: Response | None, revision: int, error: RpcError | None) -> None:
+        call, operation = self._call, self._operation
+        recorder, caller, via = call.audit.recorder, call.caller(), call.via(operation)
+        request = _decode(operation, self._data)
+        if operation is operations.TXN:
+            answer = _message(response, pb.TxnResponse)
+            call.audit.record_in_steps(_applied_txn(recorder, request, answer, revision, via, caller, error))
+        elif operation is _PUT or operation is operations.DELETE:
+            answer = None if operation is _PUT else _message(response, pb.DeleteRangeResponse)
+            _record_write(recorder, request, answer, revision, via, caller, error)
+        else:
+            operation = operations.with_action(operation, request)
+            subject, outcome = operation.subject(request) + via, CHANGED if operation.changes else UNCHANGED
+            result = revocation_fields(response, revision)
+            recorder.record(operation.level, operation.name, subject, caller, error, outcome, result)
+
+    def _record_failed(self, error: RpcError, outcome: str) -> None:
+        call, operation = self._call, self._operation
+        recorder, caller, via = call.audit.recorder, call.caller(), call.via(operation)
+        request = _decode(operation, self._data)
+        if operation is operations.TXN:
+            call.audit.record_in_steps(_unapplied_txn(recorder, request, via, caller, error, outcome))
+            return
+        operation = operations.with_action(operation, request)
+        outcome = outcome if operation.changes else REFUSED
+        recorder.record(
+            operation.level, operation.name, operation.subject(request) + via, caller, error, outcome
+        )
+
+
+def outcome_of_failure(error: Exception) -> str:
+    """Return the outcome of a proposal that has ended with an error."""
+    return REFUSED if isinstance(error, _CERTAIN_REFUSALS) else UNKNOWN
+
+
+def revocation_fields(response: Response | None, revision: int) -> str:
+    """Return the revision and the number of keys, if a revocation has deleted some."""
+    keys = response.keys if isinstance(response, Revoked) else 0
+    return f',"revision":{revision},"deleted":{keys}' if keys else ""
+
+
+def _outcome_of_call(error: RpcError | None, *, changes: bool) -> str:
+    """Return the outcome of a call that has proposed nothing through its service."""
+    if error is None:
+        return CHANGED if changes else UNCHANGED
+    if changes and error.code in _UNCERTAIN_CODES and error.message not in _NOT_STARTED:
+        return UNKNOWN
+    return UNCHANGED if error.code is Code.CANCELED else REFUSED
+
+
+def _decode(operation: Operation, data: bytes) -> Any:
+    """Return the request, or None if it is malformed or has no fields to record."""
+    if operation.request_type is None:
+        return None
+    try:
+        return decode_request(operation.request_type, data)
+    except FAULTS:
+        return None
+
+
+def _message(response: Any, message_type: Any) -> Any:
+    """Return a response of the applier as a protobuf message, without reading its large ranges."""
+    if isinstance(response, LargeTxnResponse):
+        return response.response
+    if isinstance(response, message_type):
+        return response
+    return message_type.FromString(response.SerializeToString())
+
+
+def _range_end(request: Any) -> bytes:
+    return b"" if isinstance(request, pb.PutRequest) else bytes(request.range_end)
+
+
+def _is_skipped(recorder: Recorder, request: Any) -> bool:
+    return recorder.skips_range(request.key, _range_end(request))
+
+
+def _is_write(request: Any) -> bool:
+    return isinstance(request, (pb.PutRequest, pb.DeleteRangeRequest))
+
+
+def _first_write(request: pb.TxnRequest) -> Any:
+    return next(filter(_is_write, txns.possible(request)), None)
+
+
+def _operation_of(request: Any) -> Operation:
+    if isinstance(request, pb.PutRequest):
+        return operations.PUT
+    return operations.DELETE if isinstance(request, pb.DeleteRangeRequest) else operations.GET
+
+
+def _record_write(
+    recorder: Recorder,
+    request: Any,
+    answer: Any,
+    revision: int,
+    via: str,
+    caller: Caller,
+    error: RpcError | None,
+) -> None:
+    """Record a put or a delete that was executed."""
+    operation, outcome, result = _operation_of(request), CHANGED, f',"revision":{revision}'
+    if operation is operations.DELETE:
+        outcome = CHANGED if answer.deleted else UNCHANGED
+        result = f'{result if answer.deleted else ""},"deleted":{answer.deleted}'
+    subject, is_skipped = operation.subject(request) + via, _is_skipped(recorder, request)
+    recorder.record(WRITES, operation.name, subject, caller, error, outcome, result, is_skipped=is_skipped)
+
+
+def _applied_txn(
+    recorder: Recorder,
+    request: Any,
+    response: Any,
+    revision: int,
+    via: str,
+    caller: Caller,
+    error: RpcError | None,
+) -> Iterator[None]:
+    """Record each executed write, or one line if there was none."""
+    has_written = False
+    for write, answer in txns.executed(request, response):
+        has_written = True
+        _record_write(recorder, write, answer, revision, via or ',"via":"txn"', caller, error)
+        yield None
+    if not has_written:
+        yield from _unapplied_txn(recorder, request, via, caller, error, UNCHANGED)
+
+
+def _unapplied_txn(
+    recorder: Recorder, request: Any, via: str, caller: Caller, error: RpcError | None, outcome: str
+) -> Iterator[None]:
+    """Record a Txn that is not known to have written anything.
+
+    Each key gets a line if it may have been written or read. Otherwise one line names the first.
+    """
+    parts = list(txns.possible(request))
+    writes = list(filter(_is_write, parts))
+    level, parts = (WRITES, writes) if writes else (ALL, parts)
+    if not parts or outcome == REFUSED or (writes and outcome == UNCHANGED):
+        subject = range_fields(parts[0].key, _range_end(parts[0])) if parts else ""
+        is_skipped = bool(parts) and all(_is_skipped(recorder, one) for one in parts)
+        recorder.record(level, "txn", subject + via, caller, error, outcome, is_skipped=is_skipped)
+        return
+    for part in parts if level <= recorder.level else ():
+        operation = _operation_of(part)
+        subject, is_skipped = operation.subject(part) + (via or ',"via":"txn"'), _is_skipped(recorder, part)
+        recorder.record(level, operation.name, subject, caller, error, outcome, is_skipped=is_skipped)
+        yield None

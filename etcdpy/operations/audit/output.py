@@ -1,0 +1,159 @@
+"""Writes audit lines in a thread, so that a full or hung output never delays a request.
+
+Unlike `LineQueue`, a full queue drops the newest lines, and a failed write is repeated. Otherwise a flood of
+requests could erase the lines about what came before it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import stat
+import threading
+from collections import deque
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.config.logs.outputs import RotatedFile, Rotation, StreamSink, open_to_append
+
+if TYPE_CHECKING:
+    from etcdpy.config.logs.outputs import Output
+
+STANDARD_OUTPUT: Final = "-"
+_STREAMS: Final = {STANDARD_OUTPUT: 1, "/dev/stdout": 1, "/dev/stderr": 2}
+FILE_BATCH_BYTES: Final = 1 << 16
+# The thread waits this long for further lines, so that it takes the GIL once for many of them.
+GATHER_S: Final = 0.02
+RETRY_S: Final = 0.5
+CLOSE_S_MAX: Final = 1.0
+
+
+class AuditFile(RotatedFile):
+    """A rotated file that has only whole lines, and is created again if it was moved or removed."""
+
+    def __init__(self, path: Path, rotation: Rotation) -> None:
+        super().__init__(path, rotation)
+        assert self._descriptor is not None, path
+        with contextlib.suppress(PermissionError):  # another user owns the file
+            os.fchmod(self._descriptor, 0o600)
+        # After a power cut, the last line may be incomplete.
+        self._is_torn = False
+        self._start_of_write = 0
+        with contextlib.suppress(OSError), path.open("rb") as file:
+            file.seek(-1, os.SEEK_END)
+            self._is_torn = file.read(1) != b"\n"
+
+    def write(self, line: bytes) -> bool:
+        try:
+            self._reopen_if_gone()
+        except OSError:
+            return False
+        data = b"\n" + line if self._is_torn else line
+        if super().write(data):
+            self._is_torn = False
+            return True
+        # `_bytes` already includes the data. Remove the part that was written, because all is written again.
+        self._bytes -= len(data)
+        assert self._descriptor is not None, self._path
+        with contextlib.suppress(OSError):
+            os.ftruncate(self._descriptor, self._start_of_write)
+        return False
+
+    def _append(self, line: bytes) -> bool:
+        assert self._descriptor is not None, self._path
+        self._start_of_write = os.lseek(self._descriptor, 0, os.SEEK_END)
+        return super()._append(line)
+
+    def _reopen_if_gone(self) -> None:
+        assert self._descriptor is not None, self._path
+        opened = os.fstat(self._descriptor)
+        with contextlib.suppress(FileNotFoundError):
+            if os.path.samestat(opened, self._path.stat()):
+                self._bytes = min(self._bytes, opened.st_size)  # logrotate may have emptied it
+                return
+        replaced, self._descriptor = self._descriptor, open_to_append(self._path)
+        os.close(replaced)
+        self._bytes, self._is_torn = os.fstat(self._descriptor).st_size, False
+
+
+class _Device(StreamSink):
+    """A named pipe or a device."""
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+
+
+def open_output(name: str, rotation: Rotation) -> tuple[Output, int]:
+    """Return the output and the size of its writes. Raises OSError."""
+    # Writes of this size to a pipe are never mixed with the lines of another writer.
+    if name in _STREAMS:
+        return StreamSink(_STREAMS[name]), select.PIPE_BUF
+    path = Path(name)
+    if not path.exists() or path.is_file():
+        return AuditFile(path.resolve(), rotation), FILE_BATCH_BYTES  # a link must not be rotated away
+    # A pipe that is open for reading too needs no reader yet.
+    access = os.O_RDWR if stat.S_ISFIFO(path.stat().st_mode) else os.O_WRONLY
+    return _Device(os.open(path, access | os.O_CLOEXEC | os.O_NOCTTY)), select.PIPE_BUF
+
+
+class Writer:
+    """The thread that empties the queue. Each counter is changed by only one thread, so there is no lock.
+
+    Attributes:
+        queue: the lines that are not written yet. After adding one, call `wake` if `is_idle`.
+        written_bytes: the total length of the written lines.
+        is_failing: whether the last write has failed.
+    """
+
+    def __init__(self, output: Output, batch_bytes: int) -> None:
+        self.queue: deque[str] = deque()
+        self.written_lines = self.written_bytes = 0
+        self.is_idle = True
+        self.is_failing = False
+        self._output = output
+        self._batch_bytes = batch_bytes
+        self._woken = threading.Event()
+        self._closing = threading.Event()
+        self._worker = threading.Thread(target=self._run, name="etcdpy-audit", daemon=True)
+        self._worker.start()
+
+    def wake(self) -> None:
+        self.is_idle = False
+        self._woken.set()
+
+    def close(self) -> None:
+        """Wait briefly for the queued lines. This blocks."""
+        self._closing.set()
+        self.wake()
+        self._worker.join(CLOSE_S_MAX)
+
+    def _run(self) -> None:
+        is_last = False
+        while not is_last:
+            self._woken.wait()
+            is_last = self._closing.wait(GATHER_S)
+            self._woken.clear()
+            self.is_idle = True  # before the queue is read, so that no line is missed
+            is_last = is_last or self._closing.is_set()
+            self._write_queued()
+        self._output.close()
+
+    def _write_queued(self) -> None:
+        queue, left = self.queue, len(self.queue)
+        while left:
+            lines = [queue.popleft()]
+            size = len(lines[0])
+            while len(lines) < left and size + len(queue[0]) <= self._batch_bytes:
+                lines.append(queue.popleft())
+                size += len(lines[-1])
+            left -= len(lines)
+            data = "".join(lines).encode()
+            while not self._output.write(data):
+                self.is_failing = True
+                if self._closing.is_set():
+                    return
+                self._closing.wait(RETRY_S)
+            self.is_failing = False
+            self.written_lines += len(lines)
+            self.written_bytes += size

@@ -1,0 +1,191 @@
+"""Decides which audit lines are written: by the level, the filters, and the room in the queue."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.api.rpc.grpc.errors import GO_NAMES, TABLE
+from etcdpy.foundation.addresses import host_of
+from etcdpy.foundation.repeats import Repeats
+from etcdpy.operations.audit.lines import Heads, caller_fields, text_field
+from etcdpy.state import auth
+
+if TYPE_CHECKING:
+    from etcdpy.api.rpc.grpc.errors import RpcError
+    from etcdpy.config.settings import Config
+    from etcdpy.operations.audit.output import Writer
+
+# Each level includes the lower ones.
+ADMIN: Final = 0
+WRITES: Final = 1
+ALL: Final = 2
+LEVELS: Final = {"admin": ADMIN, "writes": WRITES, "all": ALL}
+
+CHANGED: Final = "changed"
+UNCHANGED: Final = "unchanged"
+REFUSED: Final = "refused"
+UNKNOWN: Final = "unknown"
+
+# How full the queue may be for a line to be added. A flood of reads and writes leaves room for the lines of
+# the level `admin`, and a flood of logins and refusals for the changes among them.
+QUEUE_BYTES_MAX: Final = 6 << 20
+ADMIN_QUEUE_BYTES_MAX: Final = 7 << 20
+ADMIN_CHANGE_QUEUE_BYTES_MAX: Final = 8 << 20
+# Within a period, this many like refusals get a line each, and ten times as many of all kinds. The others are
+# counted, at most for `SUMS_MAX` callers.
+REFUSAL_LINES_MAX: Final = 20
+SUMS_MAX: Final = 100
+
+# Only these texts are recorded, because others may quote the request.
+_FIXED_TEXTS: Final = frozenset(text for _, text in TABLE.values())
+# Recognized by their texts, because Lock and Election replace the code.
+LACK_OF_RIGHTS: Final = frozenset(
+    TABLE[error][1]
+    for error in (auth.PermissionDenied, auth.UserEmpty, auth.InvalidAuthToken, auth.AuthOldRevision)
+)
+_OK: Final = ',"code":"OK"'
+
+
+class Caller:
+    """Who has sent a request. Each part is empty if it is unknown."""
+
+    def __init__(self, user: str, certificate: str, remote: str, *, is_skipped: bool) -> None:
+        self.user = user
+        self.certificate = certificate
+        self.remote = remote
+        self.is_skipped = is_skipped
+        self.fields = caller_fields(user, certificate, remote)
+
+
+class Recorder:
+    """Turns events into lines, and queues them for the writer.
+
+    Attributes:
+        queued_lines: the number of lines that were given to the writer.
+        dropped_lines: the number of lines for which the queue had no room.
+    """
+
+    def __init__(self, config: Config, writer: Writer) -> None:
+        self.level: int = LEVELS[config.audit_log_level]
+        self.queued_lines = self.dropped_lines = 0
+        self._writer = writer
+        self._heads = Heads(config.name)
+        self._skipped_users = frozenset(filter(None, config.audit_log_skip_users))
+        prefixes = filter(None, config.audit_log_skip_prefixes)
+        self._skipped_prefixes = [one.encode("utf-8", "surrogateescape") for one in prefixes]
+        self._callers: dict[str, Caller] = {}
+        self._queued_bytes = self._reported_lines = 0
+        self._refusals: Repeats[tuple[str, str, str]] = Repeats(REFUSAL_LINES_MAX, 10 * REFUSAL_LINES_MAX)
+        self._sums: dict[tuple[str, str, str], int] = {}
+
+    def caller(self, user: str, certificate: str, remote: str) -> Caller:
+        """Return a caller. They are cached, because a connection makes many requests."""
+        known = self._callers.get(remote)
+        if known is None or known.user != user or known.certificate != certificate:
+            # Kubernetes' API server has a certificate, but usually no user.
+            is_skipped = (user or certificate) in self._skipped_users
+            known = self._callers[remote] = Caller(user, certificate, remote, is_skipped=is_skipped)
+        return known
+
+    def skips_range(self, key: bytes, range_end: bytes) -> bool:
+        """Return whether all keys of a range have a prefix that is skipped."""
+        for prefix in self._skipped_prefixes:
+            if key.startswith(prefix) and (not range_end or _ends_within(range_end, prefix)):
+                return True
+        return False
+
+    def record(
+        self,
+        level: int,
+        op: str,
+        subject: str,
+        caller: Caller,
+        error: RpcError | None,
+        outcome: str,
+        result: str = "",
+        *,
+        is_skipped: bool = False,
+    ) -> None:
+        """Write the line of an event, unless the level or a filter leaves it out.
+
+        Args:
+            subject, result: the encoded fields that say what was asked for, and what came of it.
+            error: the status that the client got.
+            is_skipped: whether `skips_range` holds for the event's keys.
+        """
+        status = _OK
+        if error is not None:
+            status = _status_fields(error)
+            if error.message in LACK_OF_RIGHTS:
+                level = ADMIN
+        if level > self.level:
+            return
+        if outcome == REFUSED:
+            if self._sums_up(op, caller, status):
+                return
+        elif level != ADMIN and (is_skipped or caller.is_skipped) and outcome != UNKNOWN:
+            return
+        bytes_max = QUEUE_BYTES_MAX
+        if level == ADMIN:
+            bytes_max = ADMIN_CHANGE_QUEUE_BYTES_MAX if outcome == CHANGED else ADMIN_QUEUE_BYTES_MAX
+        head = self._heads.now()
+        line = f'{head},"op":"{op}"{subject}{caller.fields}{status},"outcome":"{outcome}"{result}}}\n'
+        self._add(line, bytes_max)
+
+    def _sums_up(self, op: str, caller: Caller, status: str) -> bool:
+        """Count a refusal and return True if there have been too many like it."""
+        kind = (op, caller_fields(caller.user, caller.certificate, host_of(caller.remote)), status)
+        if self._refusals.admits(kind):
+            return False
+        if kind not in self._sums and len(self._sums) >= SUMS_MAX:
+            kind = (op, "", "")
+        self._sums[kind] = self._sums.get(kind, 0) + 1
+        return True
+
+    def end_period(self) -> None:
+        """Write the sums of the refusals that got no line."""
+        sums, self._sums = self._sums, {}
+        self._refusals.reset()
+        for (op, caller, status), count in sums.items():
+            line = (
+                f'{self._heads.now()},"op":"{op}"{caller}{status},"outcome":"{REFUSED}","count":{count}}}\n'
+            )
+            self._add(line, ADMIN_QUEUE_BYTES_MAX, count)
+
+    def tick(self) -> None:
+        self._callers.clear()
+        if self._queued_bytes - self._writer.written_bytes < QUEUE_BYTES_MAX:
+            self.report_dropped()
+
+    def report_dropped(self) -> None:
+        """Queue the line that counts the lines dropped since the last such line."""
+        count, self._reported_lines = self.dropped_lines - self._reported_lines, self.dropped_lines
+        if count:
+            self._queue(f'{self._heads.now()},"op":"dropped","count":{count}}}\n')
+
+    def _add(self, line: str, bytes_max: int, events: int = 1) -> None:
+        if self._queued_bytes - self._writer.written_bytes + len(line) > bytes_max:
+            self.dropped_lines += events
+            return
+        if self.dropped_lines != self._reported_lines:
+            self.report_dropped()
+        self._queue(line)
+
+    def _queue(self, line: str) -> None:
+        writer = self._writer
+        self._queued_bytes += len(line)
+        self.queued_lines += 1
+        writer.queue.append(line)
+        if writer.is_idle:
+            writer.wake()
+
+
+def _status_fields(error: RpcError) -> str:
+    text = error.message if error.message in _FIXED_TEXTS else ""
+    return f',"code":"{GO_NAMES[error.code]}"{text_field("error", text)}'
+
+
+def _ends_within(range_end: bytes, prefix: bytes) -> bool:
+    """Return whether a range that starts with `prefix` ends before the first key without it."""
+    stem = prefix.rstrip(b"\xff")
+    return not stem or (range_end != b"\0" and range_end <= stem[:-1] + bytes([stem[-1] + 1]))

@@ -1,0 +1,77 @@
+"""Follows the requests of the v2 API for the audit log. That API has no users."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
+from etcdpy.api.v2.extension import V2Result
+from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Error
+from etcdpy.net.tls.presented import presented_name
+from etcdpy.operations.audit import operations
+from etcdpy.operations.audit.calls import outcome_of_failure
+from etcdpy.operations.audit.lines import text_field
+from etcdpy.operations.audit.recorder import ADMIN, ALL, CHANGED, REFUSED, UNCHANGED, WRITES
+from etcdpy.state.cluster.membership import MembershipError
+
+if TYPE_CHECKING:
+    from etcdpy.net.http1.messages import Request as HttpRequest
+    from etcdpy.operations.audit.recorder import Caller, Recorder
+    from etcdpy.proto.etcdserver_pb2 import Request
+    from etcdpy.server.proposals import Done, Result
+
+_VIA: Final = ',"via":"v2"'
+_WRITES: Final = {"PUT": "put", "POST": "put", "DELETE": "delete"}
+_MEMBER_CHANGES: Final = {
+    "POST": operations.MEMBER_ADD,
+    "PUT": operations.MEMBER_UPDATE,
+    "DELETE": operations.MEMBER_REMOVE,
+}
+
+
+class V2Audit:
+    """Implements `V2Observer`."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+
+    def key_request(self, http: HttpRequest, request: Request, *, is_watch: bool) -> Done:
+        caller, write = self._caller(http), _WRITES.get(request.Method)
+        level, op = (ALL, "watch" if is_watch else "get") if write is None else (WRITES, write)
+
+        def record(result: Result) -> None:
+            path, outcome, fields = request.Path, UNCHANGED, ""
+            if result.error is not None:
+                outcome = REFUSED if write is None else _outcome(result.error)
+            elif write is not None and isinstance(result, V2Result) and result.event is not None:
+                # The key of a POST is known only now.
+                path, outcome, fields = result.event.node.key, CHANGED, f',"v2_index":{result.event.index}'
+            key = path.removeprefix(KEYS_ROOT) or "/"
+            is_skipped = self._recorder.skips_range(key.encode("utf-8", "surrogatepass"), b"")
+            subject, error = text_field("key", key) + _VIA, _status(result.error)
+            self._recorder.record(level, op, subject, caller, error, outcome, fields, is_skipped=is_skipped)
+
+        return record
+
+    def member_change(self, http: HttpRequest, request: Any) -> Done:
+        caller, operation = self._caller(http), _MEMBER_CHANGES[http.method]
+
+        def record(result: Result) -> None:
+            outcome = CHANGED if result.error is None else _outcome(result.error)
+            subject = operation.subject(request) + _VIA
+            self._recorder.record(ADMIN, operation.name, subject, caller, _status(result.error), outcome)
+
+        return record
+
+    def _caller(self, http: HttpRequest) -> Caller:
+        return self._recorder.caller("", presented_name(http.transport), http.peer)
+
+
+def _outcome(error: Exception) -> str:
+    return REFUSED if isinstance(error, V2Error | StoreFault | MembershipError) else outcome_of_failure(error)
+
+
+def _status(error: Exception | None) -> RpcError | None:
+    if isinstance(error, V2Error):
+        return RpcError(Code.FAILED_PRECONDITION, "")  # its text may quote values
+    return None if error is None else to_rpc_error(error)
