@@ -207,7 +207,7 @@ DOCTOR: Final = (Flag("hash", False, "Also compare the hashes of all members, wh
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
     Flag("to-rev", 0, "Revision to roll back to"),
-    Flag("to-time", "", "Time instead of --to-rev, such as 2026-12-24T18:00:00Z; requires --from-backup"),
+    Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
     Flag("from-backup", "", "URL of an archive to read instead of the cluster's history"),
     Flag("identity", (), "File with private age keys, for an encrypted archive"),
     Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
+from etcdpy.config.value_types import BadValue, parse_long_duration
 from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.catalog import Choice
 from etcdpy.operations.backup.errors import NotRestorableError, SettingError
@@ -45,7 +46,7 @@ def parse_time(text: str) -> int:
     try:
         moment = datetime.fromisoformat(plain)
     except ValueError:
-        raise SettingError(f"{text!r} is not a time {example}") from None
+        raise SettingError(f"{text!r} is not a time {example}, or an age such as 10m, 1h30m or 2d") from None
     if moment.tzinfo is None:
         raise SettingError(f"the time {text!r} needs a time of day with a zone, {example}")
     if not 1970 <= moment.year < 9999:  # later error messages must be able to format the time
@@ -53,6 +54,29 @@ def parse_time(text: str) -> int:
     nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops nanoseconds
     microseconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)
     return 1000 * microseconds + (int(nanoseconds[1].ljust(3, "0")) if nanoseconds else 0)
+
+
+def parse_age(text: str, now_ns: int) -> int | None:
+    """Return the time that an age such as `10m` or `2d ago` means, or None if the text is no age.
+
+    The time is a whole millisecond, so that its printed form selects the same moment.
+
+    Raises:
+        SettingError: the age has a sign, or reaches back before 1970.
+    """
+    age = unwrap(text).removesuffix(" ago")
+    if not age[-1:].isalpha():  # a duration of 0 needs no unit, but "0" may be meant as a revision
+        return None
+    try:
+        age_s = parse_long_duration(age.lstrip("+-"))
+    except BadValue:
+        return None
+    if age[0] in "+-":
+        raise SettingError(f"the age {text!r} must not have a sign: 10m means ten minutes ago")
+    time_ms = now_ns // 1_000_000 - round(1000 * age_s)
+    if time_ms < 0:
+        raise SettingError(f"the age {text!r} reaches back before 1970")
+    return time_ms * 1_000_000
 
 
 def choose_files(timeline: TimelineCatalog, moment: Moment) -> Choice:

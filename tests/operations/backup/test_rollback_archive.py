@@ -76,6 +76,8 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     preview = scene.decode(scene.run(*scene.command(f"--to-time={between}", *source, "--dry-run", "-wjson")))
     assert (preview["to_revision"], archive.UNCONFIRMED in preview["notes"]) == (second, False)
     assert f"--timeline={preview['timeline']}" in preview["command"]
+    by_age = scene.decode(scene.run(*scene.command("--to-time=0s", *source, "--dry-run", "-wjson")))
+    assert (by_age["to_revision"], "--to-time means 20" in scene.errors) == (scene.revision, True)
     scene.put(k0="theirs")
     scene.put(k0=None)
     report = scene.repeat(preview, "--yes")

@@ -12,13 +12,14 @@ from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, C
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.rollback.evidence import OtherHistory, check_keys, check_position
 from etcdpy.commands.ctl.rollback.request import Target
+from etcdpy.commands.time_flags import read_time
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
 from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.encryption import Identities
 from etcdpy.operations.backup.errors import BackupError, NotRestorableError, SettingError, WrongKeyError
-from etcdpy.operations.backup.moments import Moment, choose_files, parse_time
+from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
@@ -50,7 +51,7 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
         raise CommandError(NEEDS_UNIX.format("--from-backup"))
     try:
         if "to-time" in options.given:
-            moment = Moment(time_ns=parse_time(options.text("to-time")))
+            moment = Moment(time_ns=read_time(options, "to-time"))
         else:
             moment = Moment(revision=options.number("to-rev"))
         identities = Identities.from_files(map(Path, options.texts("identity")))

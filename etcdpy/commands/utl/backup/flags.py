@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.time_flags import read_time
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.encryption import Identities
-from etcdpy.operations.backup.moments import Moment, parse_time
+from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
 
@@ -45,7 +46,7 @@ def read_moment(options: Options) -> Moment:
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
         if "time" in options.given:
             raise CommandError(f"--time and --{name} cannot be combined", EXIT_BAD_ARGUMENTS)
-    time_ns = parse_time(options.text("time")) if "time" in options.given else None
+    time_ns = read_time(options, "time") if "time" in options.given else None
     return Moment(numbers.get("revision"), time_ns, numbers.get("index"))
 
 
