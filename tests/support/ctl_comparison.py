@@ -58,7 +58,8 @@ STATE = tuple(
 GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 # The lines in the list of commands that etcdctl does not have.
 ADDED_COMMAND = re.compile(
-    r"^  (doctor +Diagnoses|usage +Shows what|rollback +Restores a key|backup +Manages the) .*\n",
+    r"^  (doctor +Diagnoses|usage +Shows what|rollback +Restores a key|backup +Manages the"
+    r"|history +Lists the changes) .*\n",
     re.MULTILINE,
 )
 # The parts of a help page that etcdpyctl words differently.

@@ -268,6 +268,16 @@ BACKUP: Final = Command(
     title=MAINTENANCE,
     is_addition=True,
 )
+HISTORY: Final = _command(
+    "history <key> [--prefix]",
+    "Lists the changes of a key or prefix, and who made them",
+    "history.command.history",
+    flags.HISTORY,
+    long=help_texts.HISTORY,
+    example=help_texts.HISTORY_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
 ROLLBACK: Final = _command(
     "rollback <key> [--prefix] --to-rev=<revision>",
     "Restores a key or prefix to an earlier revision, using new writes",
@@ -324,6 +334,7 @@ ROOT: Final = Command(
             flags.COMPACTION,
             title=KEYS,
         ),
+        HISTORY,
         ROLLBACK,
         ALARM,
         _command(

@@ -204,13 +204,23 @@ COMPACTION: Final = (
     Flag("physical", False, "'true' to wait for compaction to physically remove all old revisions"),
 )
 DOCTOR: Final = (Flag("hash", False, "Also compare the hashes of all members, which reads their databases"),)
+ARCHIVE: Final = (
+    Flag("from-backup", "", "URL of an archive to read instead of the cluster's history"),
+    Flag("identity", (), "File with private age keys, for an encrypted archive"),
+    Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),
+)
+HISTORY: Final = (
+    Flag("prefix", False, "Show the changes of all keys with this prefix"),
+    Flag("limit", 20, "Maximum number of rows; 0 shows all"),
+    Flag("values", False, "Also show the value of each put"),
+    Flag("since", "", "Earliest time (2026-12-24T18:00:00Z) or age (10m) to show; needs --from-backup"),
+    *ARCHIVE,
+)
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
     Flag("to-rev", 0, "Revision to roll back to"),
     Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
-    Flag("from-backup", "", "URL of an archive to read instead of the cluster's history"),
-    Flag("identity", (), "File with private age keys, for an encrypted archive"),
-    Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),
+    *ARCHIVE,
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
     Flag("dry-run", False, "Show the changes without making them"),
     Flag("yes", False, "Make the changes without asking for confirmation", short="y"),

@@ -87,6 +87,19 @@ DOCTOR_EXAMPLES: Final = f"""  # Examine the cluster of the member at 127.0.0.1:
   # Also compare the data of the members, and print JSON
   {NAME} --endpoints=https://10.0.0.1:2379 --cacert=ca.crt --user=root doctor --hash -w json"""
 
+HISTORY: Final = """Lists the changes of a key, or of all keys with a prefix, newest first.
+
+The cluster has the changes since its last compaction. With --from-backup, the command replays the backup
+archive on this machine. That adds the time, the user and the member of each change, and reaches further back.
+
+A deletion of over ten keys is one row. The output ends with the command that undoes the newest change."""
+
+HISTORY_EXAMPLES: Final = f"""  # Show the last changes of a key, with their values
+  {NAME} history /app/color --values
+
+  # Show who has changed keys under /app/ in the last two hours
+  {NAME} history /app/ --prefix --from-backup=file:///backup --since=2h"""
+
 ROLLBACK: Final = """Restores a key, or all keys with a prefix, to an earlier revision.
 
 The command lists the keys that it would create, change and delete, and asks for confirmation. The changes are

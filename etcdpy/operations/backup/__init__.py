@@ -24,6 +24,7 @@ Invariants:
     location         parses the archive's URL
     catalog          lists what is restorable, and chooses the files for a moment (see `moments`)
     replay           restores a moment: `bases` opens a base in a `workspace`, `applying` applies the log
+    change_replay    reports the changes of keys during a replay; `authors` finds their user, member and time
     verification     checks a whole timeline; `comparison` compares two states
     newest_accounts  the users and roles that a restore reverts
     retention        prunes old files

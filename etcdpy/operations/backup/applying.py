@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -28,13 +28,17 @@ from etcdpy.state.mvcc.bulk_compaction import remove_replaced_records
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from etcdpy.raft.messages import Entry
     from etcdpy.server.extension import Extension
+    from etcdpy.server.proposals import Result
     from etcdpy.server.state import State
-    from etcdpy.state.auth import Tokens
+    from etcdpy.state.auth import AuthInfo, Tokens
     from etcdpy.storage.backend import Backend
+
+    # Receives an entry, and the kind, the request and the user that it contains.
+    Observer = Callable[[Entry, str, Any, AuthInfo], None]
 
 NO_LIMIT: Final = sys.maxsize
 # Flush after this many operations or this many bytes of entries, to bound memory use.
@@ -96,10 +100,14 @@ class Replayer:
     `finish`.
 
     All methods raise BackendError or OSError if a file cannot be written. The state is then unusable.
+
+    Attributes:
+        on_applied: called after each request that was not rejected, before a compaction can follow it.
     """
 
     def __init__(self, state: State) -> None:
         self.state = state
+        self.on_applied: Observer | None = None
         self._unflushed_bytes = 0
         self._index_operations = 0  # index changes that the last flush left pending
         self._rows = 0  # rows visited by long ranges since compacted records were last removed
@@ -154,14 +162,16 @@ class Replayer:
             self._rows += applier.rows
             result = applier.resume(NO_LIMIT)
         if result is None:
-            self._finish_large_entry()
+            result = self._finish_large_entry()
+        if self.on_applied is not None and result.error is None:
+            self.on_applied(entry, kind, request, info)
         if applier.rows >= LONG_RANGE_ROWS:
             self._rows += applier.rows
         self._unflushed_bytes += len(data)
         if kind == "compaction":
             self.state.store.compactor.restart()  # keep at most one compaction pending
 
-    def _finish_large_entry(self) -> None:
+    def _finish_large_entry(self) -> Result:
         """Apply the staged writes of a large entry, such as the deletion of all keys.
 
         A member keeps staged writes in memory, because a crash must not leave an entry half applied. A
@@ -170,12 +180,13 @@ class Replayer:
         applier, backend = self.state.applier, self.state.backend
         self._flush()
         self._rows += applier.rows
-        while applier.resume(self.state.store.rows_max) is None:
+        while (result := applier.resume(self.state.store.rows_max)) is None:
             self._rows += applier.rows
             backend.switch_view()
             if backend.open_operations > BATCH_OPERATIONS_MAX:
                 self._flush()
             backend.switch_view()
+        return result
 
     def _keep_limits(self) -> None:
         """Flush the batch if it is full, and remove compacted records if a `POSTPONED_*` limit is reached."""

@@ -77,7 +77,7 @@ class Anchor:
     @classmethod
     def of(cls, entry: Entry) -> Anchor:
         """Return an entry's anchor. Only the request id is hashed, so the digest cannot reveal a value."""
-        identity = b"%d" % _request_id(entry.data) if entry.type == EntryType.NORMAL else entry.data
+        identity = b"%d" % request_id(entry.data) if entry.type == EntryType.NORMAL else entry.data
         return cls(entry.index, entry.term, hashlib.sha256(identity).hexdigest())
 
 
@@ -225,7 +225,7 @@ def recorded_retention_s(last_segment: SegmentHeader | None, newest_base: BaseMa
     return max((one for one in found if one[1]), default=(0, 0))[1]
 
 
-def _request_id(data: bytes) -> int:
+def request_id(data: bytes) -> int:
     """Return the id that the proposing member gave a request. It includes a timestamp, so it is unique."""
     if data.startswith(b"\x08") and (number := decode_varint(data, 1)[0]):  # requests of the v2 API
         return number

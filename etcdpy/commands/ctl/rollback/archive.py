@@ -47,31 +47,54 @@ UNCONFIRMED: Final = (
 @contextmanager
 def open_archive(history: History, options: Options) -> Iterator[tuple[Target, Iterable[KeyValue]]]:
     """Yield the rollback target selected by the flags, and its keys. Raises CommandError or EtcdError."""
-    if not is_unix():
-        raise CommandError(NEEDS_UNIX.format("--from-backup"))
-    try:
+    with archive_errors():
         if "to-time" in options.given:
             moment = Moment(time_ns=read_time(options, "to-time"))
         else:
             moment = Moment(revision=options.number("to-rev"))
-        identities = Identities.from_files(map(Path, options.texts("identity")))
-        store = RetryingStore(open_store(unwrap(options.text("from-backup"))))
-        archive = Archive(store, identities=identities)
-        timeline = _find_moment(history, archive, unwrap(options.text("timeline")), moment)
-        try:
+        timeline = _find_moment(history, connect_archive(options), unwrap(options.text("timeline")), moment)
+        with refusing_other_history(timeline):
             is_confirmed = _check_end(history, timeline, choose_files(timeline, moment).revision)
             with _replayed(timeline, moment) as replay:
-                read = partial(_read, replay.store)
+                read = partial(read_range, replay.store)
                 is_confirmed |= check_keys(history, read, replay.revision)
-                if not is_confirmed and "timeline" not in options.given:
-                    raise NotRestorableError(f"{UNCONFIRMED} To use it anyway, pass --timeline={timeline.id}")
+                if not is_confirmed:
+                    require_named(timeline, options)
                 notes = tuple(_notes(replay, moment, is_confirmed=is_confirmed))
                 yield Target(replay.revision, timeline.id, notes), history.selection.read(read)
-        except OtherHistory as error:
-            raise CommandError(_refusal(timeline, error)) from None
+
+
+@contextmanager
+def archive_errors() -> Iterator[None]:
+    """Convert a BackupError to a CommandError. Also raises that on a system that cannot replay archives."""
+    if not is_unix():
+        raise CommandError(NEEDS_UNIX.format("--from-backup"))
+    try:
+        yield
     except BackupError as error:
         code = EXIT_BAD_ARGUMENTS if isinstance(error, SettingError) else EXIT_ERROR
         raise CommandError(str(error), code) from error
+
+
+@contextmanager
+def refusing_other_history(timeline: TimelineCatalog) -> Iterator[None]:
+    """Convert OtherHistory to a CommandError that names the timeline."""
+    try:
+        yield
+    except OtherHistory as error:
+        raise CommandError(_refusal(timeline, error)) from None
+
+
+def connect_archive(options: Options) -> Archive:
+    """Return the archive of `--from-backup`, with the keys of `--identity`. Raises BackupError."""
+    identities = Identities.from_files(map(Path, options.texts("identity")))
+    return Archive(RetryingStore(open_store(unwrap(options.text("from-backup")))), identities=identities)
+
+
+def require_named(timeline: TimelineCatalog, options: Options) -> None:
+    """Refuse a timeline that no key confirms, unless `--timeline` names it. Raises NotRestorableError."""
+    if "timeline" not in options.given:
+        raise NotRestorableError(f"{UNCONFIRMED} To use it anyway, pass --timeline={timeline.id}")
 
 
 def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
@@ -83,7 +106,7 @@ def _find_moment(history: History, archive: Archive, timeline_id: str, moment: M
     current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
-            timeline = _choose_timeline(history, Catalog(archive), timeline_id)
+            timeline = choose_timeline(history, Catalog(archive), timeline_id)
             end = timeline.newest()
             if end is None or end.revision >= current:
                 return timeline
@@ -99,7 +122,7 @@ def _find_moment(history: History, archive: Archive, timeline_id: str, moment: M
             time.sleep(UPLOAD_POLL_S)
 
 
-def _choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
+def choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
     """Return the timeline `timeline_id`. Without an id, return the only timeline that fits the cluster."""
     candidates = [one for one in catalog.timelines if not one.is_empty]
     if timeline_id or not candidates:
@@ -130,7 +153,7 @@ def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool
         return False
     # Ignore later files that are unreadable or encrypted with another key. The target does not need them.
     with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment()) as replay:
-        return check_keys(history, partial(_read, replay.store), replay.revision)
+        return check_keys(history, partial(read_range, replay.store), replay.revision)
     return False
 
 
@@ -140,7 +163,8 @@ def _replayed(timeline: TimelineCatalog, moment: Moment) -> AbstractContextManag
     return replayed(timeline, moment, progress=Progress)
 
 
-def _read(store: Store, request: pb.RangeRequest) -> pb.RangeResponse:
+def read_range(store: Store, request: pb.RangeRequest) -> pb.RangeResponse:
+    """Read one page of keys from a replayed store."""
     found = store.range(request.key, request.range_end, limit=request.limit)
     return pb.RangeResponse(kvs=map(KeyValue.FromString, found.kvs), more=found.count > len(found.kvs))
 

@@ -52,25 +52,29 @@ def check_position(history: History, timeline: TimelineCatalog) -> None:
             )
 
 
-def check_keys(history: History, read: Read, revision: int) -> bool:
+def check_keys(history: History, read: Read, revision: int, keys_max: int | None = None) -> bool:
     """Compare the archive's keys at `revision` with the cluster. Return whether they confirm a match.
+
+    Args:
+        keys_max: how many of the selected keys to compare; by default all.
 
     Raises:
         OtherHistory, EtcdError
     """
     try:
         if history.has(revision):
-            _compare_all(history, read, revision, revision)
+            _compare_all(history, read, revision, revision, keys_max)
             return True
     except CompactedError:
         pass
-    return _compare_all(history, read, revision, history.header().revision)
+    return _compare_all(history, read, revision, history.header().revision, keys_max)
 
 
-def _compare_all(history: History, read: Read, revision: int, later: int) -> bool:
+def _compare_all(history: History, read: Read, revision: int, later: int, keys_max: int | None) -> bool:
     """Compare the archive at `revision` with the cluster at `later`. Return whether any key matches."""
     is_confirmed = False
-    for key, archived, live in side_by_side(history.selection.read(read), history.pairs(later)):
+    selected = side_by_side(history.selection.read(read), history.pairs(later))
+    for key, archived, live in islice(selected, keys_max):
         is_confirmed |= _compare(key, archived, live, revision, later)
     if history.selection == ALL_KEYS:
         return is_confirmed

@@ -41,6 +41,10 @@ class Selection:
         """The `range_end` field of a request for this selection."""
         return prefix_end(self.key) if self.is_prefix else b""
 
+    def contains(self, key: bytes) -> bool:
+        """Return whether a key is selected."""
+        return key.startswith(self.key) if self.is_prefix else key == self.key
+
     def read(self, read: Read) -> Iterator[KeyValue]:
         """Yield the keys in order."""
         if self.is_prefix:

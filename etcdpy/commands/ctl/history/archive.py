@@ -1,0 +1,210 @@
+"""Reads the newest changes of the selected keys, and their authors, by replaying a backup archive.
+
+A range delete or a revocation names no key, so only a replay shows what it has changed. The search replays
+the log after the newest base, then the log between the base before it and that one, and so on until it has
+enough rows. Revisions that the archive lacks are read from the cluster if possible, without their authors.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
+from etcdpy.commands.ctl.rollback import archive as rollback_archive
+from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
+from etcdpy.foundation.text_input import unwrap
+from etcdpy.operations.backup.catalog import Catalog, time_text
+from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.state.mvcc.records import PUT
+
+if TYPE_CHECKING:
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.history.cluster import ClusterChanges
+    from etcdpy.commands.ctl.rollback.history import History
+    from etcdpy.operations.backup.authors import Author
+    from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.operations.backup.format import BaseManifest, Mark
+    from etcdpy.state.mvcc import Store
+    from etcdpy.state.mvcc.records import Event
+
+NOT_ARCHIVED: Final = "they are not archived yet; `etcdpyctl doctor` shows whether the backup works"
+BEFORE_ARCHIVE: Final = "they are older than its first base"
+
+
+def search_archive(
+    history: History, cluster: ClusterChanges, options: Options, limit: int, since_ns: int
+) -> Findings:
+    """Return the newest changes since a time. Raises BackupError, CommandError or EtcdError."""
+    timeline, newest = _wait_for_changes(history, cluster, options, limit)
+    with rollback_archive.refusing_other_history(timeline):
+        return _Search(history, cluster, timeline, options, limit, since_ns).run(newest)
+
+
+def _wait_for_changes(
+    history: History, cluster: ClusterChanges, options: Options, limit: int
+) -> tuple[TimelineCatalog, Findings]:
+    """Return the cluster's timeline, and the changes after its end. First wait for those to be archived."""
+    archive, current = rollback_archive.connect_archive(options), history.header().revision
+
+    def read_timeline() -> TimelineCatalog:
+        with Progress("Reading the archive", in_bytes=False):
+            return rollback_archive.choose_timeline(
+                history, Catalog(archive), unwrap(options.text("timeline"))
+            )
+
+    timeline = read_timeline()
+    end = _end_of(timeline).revision
+    newest = cluster.read(limit, end, max(end, current))
+    needed = max(newest.begins_after, newest.changes[0].revision if newest.changes else 0)
+    deadline = time.monotonic() + rollback_archive.UPLOAD_WAIT_S
+    while _end_of(timeline).revision < needed and time.monotonic() < deadline:
+        with Progress("Waiting for the newest changes to be archived", in_bytes=False):
+            time.sleep(rollback_archive.UPLOAD_POLL_S)
+        timeline = read_timeline()
+    end = _end_of(timeline).revision
+    newest.changes = [change for change in newest.changes if change.revision > end]
+    newest.revision, newest.begins_after = max(end, newest.revision), max(end, newest.begins_after)
+    return timeline, newest
+
+
+def _end_of(timeline: TimelineCatalog) -> Mark:
+    """Return the end of the log. A later base counts only after a gap, as the log will otherwise reach it."""
+    if not timeline.bases:
+        raise NotRestorableError(timeline.describe())
+    header = timeline.last_header()
+    marks = [timeline.bases[0].mark, *(base.mark for base in timeline.bases if base.gap is not None)]
+    return max([*marks, *(header.marks[-1:] if header else ())], key=lambda mark: mark.index)
+
+
+class _Search:
+    """Goes back through one timeline, base by base."""
+
+    def __init__(
+        self,
+        history: History,
+        cluster: ClusterChanges,
+        timeline: TimelineCatalog,
+        options: Options,
+        limit: int,
+        since_ns: int,
+    ) -> None:
+        self._history = history
+        self._cluster = cluster
+        self._timeline = timeline
+        self._options = options
+        self._limit = limit
+        self._since_ns = since_ns
+        self._found = Findings(0, 0, timeline=timeline.id)
+        self._is_verified = False
+
+    @property
+    def _rows_left(self) -> int:
+        return self._limit - len(self._found.changes)
+
+    def run(self, newest: Findings) -> Findings:
+        """Search the timeline. `newest` has the cluster's changes after the end of the log."""
+        timeline, found = self._timeline, self._found
+        end, first = _end_of(timeline), timeline.bases[0].mark
+        found.revision, found.begins_after = newest.revision, first.revision
+        if newest.changes or newest.begins_after > end.revision:
+            self._add_unarchived(end.revision, newest, NOT_ARCHIVED)
+        problem = BEFORE_ARCHIVE
+        for base in [one for one in reversed(timeline.bases) if one.index <= end.index]:
+            if self._is_verified and (not self._rows_left or end.time_ns < self._since_ns):
+                break
+            try:
+                self._replay(base, end)
+            except (DamagedError, WrongKeyError) as error:
+                problem = self._explain(error)  # the log from an earlier base may lead past this one
+            else:
+                end, problem = base.mark, BEFORE_ARCHIVE
+        if not self._is_verified:
+            raise NotRestorableError(f"no base of the archive can be read: {problem}")
+        if problem != BEFORE_ARCHIVE:
+            self._fill_gap(first.revision, end.revision, problem)
+        self._add_beginning(first)
+        return found
+
+    def _add_beginning(self, first: Mark) -> None:
+        """Continue before the first base with the cluster's history, which has no times for `--since`."""
+        found = self._found
+        found.notes.append(
+            f"The archive begins after revision {first.revision}, at {time_text(first.time_ns)}."
+        )
+        found.notes += (f"Warning: {warning}." for warning in self._timeline.mixing_warnings())
+        if self._since_ns:
+            return
+        found.begins_after = min(first.revision, self._history.oldest_revision())
+        if self._rows_left and found.begins_after < first.revision:
+            older = self._cluster.read(self._rows_left, 0, first.revision)
+            found.begins_after = older.begins_after
+            if older.changes:
+                self._add_unarchived(older.begins_after, older, BEFORE_ARCHIVE)
+
+    def _replay(self, base: BaseManifest, end: Mark) -> None:
+        """Add the changes after a base, up to `end`. Raises BackupError if the base cannot be read."""
+        from etcdpy.operations.backup.change_replay import replay_changes  # requires Unix
+
+        rows: deque[Change] = deque(maxlen=self._rows_left)
+        index, revision, problem = base.index, base.revision, ""
+        label = f"Replaying the log from {time_text(base.time_ns)}"
+        with replay_changes(self._timeline, base, self._history.selection.contains, Progress) as replay:
+            try:
+                with Progress(label, end.index - base.index, in_bytes=False) as progress:
+                    for header, entries in self._timeline.entries(base.index, end.index):
+                        changes = NewestChanges(self._limit)
+                        replay.apply(header, entries, partial(self._collect, changes))
+                        rows.extend(reversed(changes.rows()))
+                        index, revision = entries[-1].index, replay.store.revision
+                        progress.advance(len(entries))
+            except (DamagedError, WrongKeyError) as error:
+                problem = self._explain(error)
+                if isinstance(error, MissingError):
+                    problem = self._timeline.gap_reason(index) or problem
+            if not self._is_verified:
+                self._verify(replay.store)
+        self._fill_gap(revision, end.revision, problem)
+        self._found.changes += list(reversed(rows))[: self._rows_left]
+
+    def _collect(self, changes: NewestChanges, event: Event, author: Author) -> None:
+        if author.time_ns < self._since_ns:
+            return
+        if event.type == PUT:
+            value = KeyValue.FromString(event.kv).value if self._options.is_set("values") else None
+            changes.add_put(event.mod_revision, event.key, value, author)
+        else:
+            changes.add_deletion(event.mod_revision, event.key, author)
+
+    def _explain(self, error: DamagedError | WrongKeyError) -> str:
+        """Return an error as the reason for a gap. Raise it if the key for the newest files is missing."""
+        if isinstance(error, WrongKeyError) and not self._is_verified:
+            raise error
+        return str(error)
+
+    def _verify(self, store: Store) -> None:
+        """Check that a replayed store belongs to the cluster. Raises OtherHistory or NotRestorableError."""
+        read = partial(rollback_archive.read_range, store)
+        with Progress("Comparing the archive with the cluster", in_bytes=False):
+            if not check_keys(self._history, read, store.revision, SAMPLE_KEYS):
+                rollback_archive.require_named(self._timeline, self._options)
+                self._found.notes.append(rollback_archive.UNCONFIRMED)
+        self._is_verified = True
+
+    def _fill_gap(self, after: int, last: int, reason: str) -> None:
+        if after < last and self._rows_left:
+            self._add_unarchived(after, self._cluster.read(self._rows_left, after, last), reason)
+
+    def _add_unarchived(self, after: int, live: Findings, reason: str) -> None:
+        """Add what the cluster has of the revisions from `after` to `live.revision`."""
+        found = self._found
+        found.changes += live.changes
+        found.notes += [note for note in live.notes if note not in found.notes]
+        if live.begins_after < live.revision:
+            found.gaps.append(Gap(live.begins_after + 1, live.revision, reason, is_missing=False))
+        if after < live.begins_after:
+            found.gaps.append(Gap(after + 1, live.begins_after, reason, is_missing=True))

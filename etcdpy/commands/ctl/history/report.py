@@ -1,0 +1,152 @@
+"""Prints a history as a table or as JSON. Text from the cluster or the archive is escaped."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.go_text import json_text
+from etcdpy.commands.ctl.printer import write
+from etcdpy.foundation.escaping import printable
+from etcdpy.state.usage.labels import hex_label, key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.commands.ctl.history.changes import Change, Findings, Gap
+    from etcdpy.commands.ctl.printer import Printer
+
+UNKNOWN: Final = "-"
+_TEXTS_PER_WRITE: Final = 64
+
+
+def show_history(printer: Printer, found: Findings, command: str | None, *, is_limited: bool) -> None:
+    """Print the rows, the notes and the undo command."""
+    if printer.format == "json":
+        texts = _json(found, command, is_limited=is_limited)
+    else:
+        lines = _lines(found, command, hex_label if printer.hex else key_label, is_limited=is_limited)
+        texts = (f"{line}\n" for line in lines)
+    while text := "".join(islice(texts, _TEXTS_PER_WRITE)):
+        write(text)
+
+
+def _lines(
+    found: Findings, command: str | None, label: Callable[[bytes], str], *, is_limited: bool
+) -> Iterator[str]:
+    yield from _table(found, label) if found.changes else ["No changes were found."]
+    yield ""
+    if any(change.author and change.author.is_approximate for change in found.changes):
+        yield "Times with ~ are approximate: the member was catching up, or a clock was wrong."
+    if is_limited:
+        yield "There may be older changes; --limit=0 shows all."
+    yield from map(printable, map(_gap_text, found.gaps))
+    if found.begins_after <= 1:
+        yield "The history begins at revision 1."
+    elif found.timeline:
+        yield f"The history begins after revision {found.begins_after}."
+    else:
+        yield f"The history begins after revision {found.begins_after}, the last compaction."
+    yield from map(printable, found.notes)
+    if not found.timeline:
+        yield "If the cluster has a backup, --from-backup adds times, users and compacted changes."
+    if command is not None:
+        yield f"To undo revision {found.changes[0].revision}:"
+        yield f"  {command}"
+
+
+def _table(found: Findings, label: Callable[[bytes], str]) -> Iterator[str]:
+    def cells(change: Change) -> list[str]:
+        return [str(change.revision), *(_author_cells(change) if found.timeline else ()), _kind_text(change)]
+
+    headings = ["REVISION", *(("TIME", "USER", "MEMBER") if found.timeline else ()), "CHANGE"]
+    widths = list(map(len, headings))
+    for change in found.changes:
+        widths = list(map(max, widths, map(len, cells(change))))
+    yield "  ".join([*map(str.ljust, headings, widths), "KEY"])
+    for change in found.changes:
+        keys = label(change.key)
+        if change.last_key is not None:
+            keys = f"{change.count:,} keys, from {keys} to {label(change.last_key)}"
+        yield "  ".join([*map(str.ljust, cells(change), widths), keys])
+        if change.value is not None:
+            yield f"{'':{widths[0]}}  value: {label(change.value)}"
+
+
+def _author_cells(change: Change) -> list[str]:
+    author = change.author
+    if author is None:
+        return [UNKNOWN] * 3
+    time = ("~" if author.is_approximate else "") + _time_text(author.time_ns)
+    return [time, printable(author.user) or UNKNOWN, printable(author.member) or UNKNOWN]
+
+
+def _time_text(time_ns: int) -> str:
+    from etcdpy.operations.backup.catalog import time_text  # not needed without an archive
+
+    return time_text(time_ns)
+
+
+def _kind(change: Change) -> str:
+    author = change.author
+    if author is None or not author.is_revocation:
+        return "put" if change.is_put else "delete"
+    return "expire-or-revoke" if author.may_be_expiry else "revoke"
+
+
+def _kind_text(change: Change) -> str:
+    author = change.author
+    if author is None or not author.is_revocation:
+        return _kind(change)
+    if not author.may_be_expiry:
+        return "lease revoked"
+    return f"lease expired or revoked by {author.user}" if author.user else "lease expired or revoked"
+
+
+def _gap_text(gap: Gap) -> str:
+    revisions = f"revisions {gap.first} to {gap.last}"
+    if gap.is_missing:
+        return f"Warning: the history has a gap. Neither archive nor cluster has {revisions}: {gap.reason}."
+    return f"The archive lacks {revisions}, so their changes have no time or user: {gap.reason}."
+
+
+def _json(found: Findings, command: str | None, *, is_limited: bool) -> Iterator[str]:
+    gaps = [
+        {
+            "first_revision": gap.first,
+            "last_revision": gap.last,
+            "missing": gap.is_missing,
+            "reason": gap.reason,
+        }
+        for gap in found.gaps
+    ]
+    head = {
+        "revision": found.revision,
+        "begins_after": found.begins_after,
+        "limited": is_limited,
+        "timeline": found.timeline or None,
+        "gaps": gaps,
+        "notes": found.notes,
+        "command": command,
+    }
+    yield json_text(head).removesuffix("}") + ',"changes":['
+    for position, change in enumerate(found.changes):
+        yield ("," if position else "") + json_text(_fields(change))
+    yield "]}\n"
+
+
+def _fields(change: Change) -> dict[str, object]:
+    fields: dict[str, object] = {
+        "revision": change.revision,
+        "kind": _kind(change),
+        "key": change.key,
+        "count": change.count,
+    }
+    if change.last_key is not None:
+        fields["last_key"] = change.last_key
+    if change.value is not None:
+        fields["value"] = change.value
+    if (author := change.author) is not None:
+        fields["time"], fields["approximate"] = _time_text(author.time_ns), author.is_approximate
+        fields["user"], fields["member"] = author.user or None, author.member or None
+    return fields

@@ -1,0 +1,74 @@
+"""Replays the log after a base, and reports each change of some keys together with its author."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.operations.backup.applying import Replayer
+from etcdpy.operations.backup.authors import Authors
+from etcdpy.operations.backup.bases import opened_base
+from etcdpy.operations.backup.replay import apply_segment, explained_failures
+from etcdpy.operations.backup.workspace import workspace
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.operations.backup.authors import Author
+    from etcdpy.operations.backup.bases import ShowProgress
+    from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
+    from etcdpy.raft.messages import Entry
+    from etcdpy.server.state import State
+    from etcdpy.state.auth import AuthInfo
+    from etcdpy.state.mvcc.records import Event
+
+    OnChange = Callable[[Event, Author], None]
+
+
+@contextmanager
+def replay_changes(
+    timeline: TimelineCatalog,
+    base: BaseManifest,
+    is_selected: Callable[[bytes], bool],
+    progress: ShowProgress,
+) -> Iterator[ChangeReplay]:
+    """Open a base in a temporary directory, and yield a replay that starts there. Raises BackupError."""
+    with (
+        explained_failures(None),
+        workspace() as directory,
+        opened_base(timeline.archive, base, directory, progress) as state,
+    ):
+        last = timeline.last_header()
+        yield ChangeReplay(state, Authors(state, last.uncertain_times if last else ()), is_selected)
+
+
+class ChangeReplay:
+    """Applies segments, and reads each revision's changes from the store in pages, to bound memory use."""
+
+    def __init__(self, state: State, authors: Authors, is_selected: Callable[[bytes], bool]) -> None:
+        self.store = state.store
+        self._authors = authors
+        self._is_selected = is_selected
+        self._replayer = Replayer(state)
+        self._revision = state.store.revision
+
+    def apply(self, header: SegmentHeader, entries: list[Entry], on_change: OnChange) -> None:
+        """Apply entries of a segment. After a DamagedError, the changes that it has reported may be wrong."""
+        self._authors.marks = header.marks
+        self._replayer.on_applied = partial(self._report, on_change)
+        try:
+            apply_segment(self._replayer, header, entries)
+        finally:
+            self._replayer.on_applied = None
+
+    def _report(self, on_change: OnChange, entry: Entry, kind: str, request: Any, user: AuthInfo) -> None:
+        revision, author = self.store.revision, None
+        if revision > self._revision and (kind != "put" or self._is_selected(request.key)):
+            for event in self.store.events_between(revision, revision):
+                if self._is_selected(event.key):
+                    author = author or self._authors.describe(entry, kind, request, user.username)
+                    on_change(event, author)
+        self._revision = revision
+        self._authors.record(entry, kind, request)
