@@ -4,6 +4,7 @@ import base64
 import json
 import shlex
 from contextlib import ExitStack
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -13,7 +14,9 @@ from etcdpy.commands.ctl.rollback import archive
 from etcdpy.operations.backup import change_replay
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.documents import encode_document
 from etcdpy.operations.backup.encryption import generate_identity
+from etcdpy.operations.backup.format import Gap
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.utl.test_utl_progress import terminal
@@ -165,6 +168,23 @@ def test_the_cluster_supplies_what_the_archive_lacks(start, url, tmp_path):
     assert text.splitlines()[-1].startswith(f"No command can undo only revision {kept}")
     # A single key's own revision shows that the gap has not changed it.
     assert f"--to-rev={early} --unchanged-since={newest}" in history(scene, source, key="a")["command"]
+
+
+def test_a_recorded_gap_and_an_unreadable_end_are_explained(start, url, tmp_path):
+    scene = start()
+    lost, lost_segment = put_and_archive(scene, url, a="1")
+    control(scene, "backup now")
+    _, last_segment = put_and_archive(scene, url, a="2")
+    scene = start(has_backup=False)
+    scene.client.compact(lost)
+    base = Catalog(Archive(open_store(url))).timelines[0].bases[-1]
+    manifest = replace(base, gap=Gap(0, "the store was full"))
+    (tmp_path / "archive" / base.name).write_bytes(encode_document(manifest))
+    (tmp_path / "archive" / lost_segment).unlink()
+    (tmp_path / "archive" / last_segment).write_bytes(b"damaged")
+    text = history_text(scene, f"--from-backup={url}")
+    assert f"revisions {lost} to {lost}: the store was full." in text
+    assert f"Warning: {last_segment} " in text
 
 
 def test_the_log_leads_past_a_damaged_base(start, url, tmp_path):

@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 NOT_ARCHIVED: Final = "they are not archived yet; `etcdpyctl doctor` shows whether the backup works"
 BEFORE_ARCHIVE: Final = "they are older than its first base"
+# Maximum number of unreadable files that the output names.
+PROBLEMS_MAX: Final = 10
 
 
 def search_archive(
@@ -128,6 +130,8 @@ class _Search:
         if problem != BEFORE_ARCHIVE:
             self._fill_gap(first.revision, end.revision, problem)
         self._add_beginning(first)
+        problems = [str(error) for error in timeline.problems.values()][:PROBLEMS_MAX]
+        found.notes += (f"Warning: {warning}." for warning in (*problems, *timeline.mixing_warnings()))
         return found
 
     def _add_beginning(self, first: Mark) -> None:
@@ -136,7 +140,6 @@ class _Search:
         found.notes.append(
             f"The archive begins after revision {first.revision}, at {time_text(first.time_ns)}."
         )
-        found.notes += (f"Warning: {warning}." for warning in self._timeline.mixing_warnings())
         if self._since_ns:
             return
         found.begins_after = min(first.revision, self._history.oldest_revision())
