@@ -153,11 +153,13 @@ class ClusterChanges:
         if not self._history.has(after):
             raise CompactedError(TEXT_COMPACTED, Code.OUT_OF_RANGE)
 
-    def _watch_request(self, start: bytes, end: bytes, after: int, dropped: int) -> pb.WatchCreateRequest:
+    def _watch_request(
+        self, start: bytes, end: bytes, after: int, dropped: pb.WatchCreateRequest.FilterType
+    ) -> pb.WatchCreateRequest:
         # etcd sends at most 1,000 revisions at once, so the fragments of a single key have few events.
-        request = pb.WatchCreateRequest(key=start, range_end=end, start_revision=after + 1, fragment=not end)
-        request.filters.append(dropped)
-        return request
+        return pb.WatchCreateRequest(
+            key=start, range_end=end, start_revision=after + 1, fragment=not end, filters=[dropped]
+        )
 
     def _sample_keys(self, revision: int) -> Iterator[bytes]:
         """Yield every `PART_KEYS`th of the selected keys at a revision."""
