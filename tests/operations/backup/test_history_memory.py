@@ -15,6 +15,7 @@ from tests.operations.backup.test_rollback_archive import wait_until_archived
 from tests.support.client import Client
 from tests.support.programs import clean_environment
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.slow,
@@ -58,7 +59,9 @@ def test_memory_does_not_grow_with_a_deletion(kind, has_backup, request, tmp_pat
             for first in range(0, size, TXN_KEYS):
                 puts = (pb.PutRequest(key=b"/%d/%07d" % (size, first + one)) for one in range(TXN_KEYS))
                 client.call(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
-            client.call(pb.DeleteRangeRequest(key=b"/", range_end=b"0"), timeout=600)
+            # The request may time out on the server, which still applies it.
+            client.outcome(pb.DeleteRangeRequest(key=b"/", range_end=b"0"))
+            eventually(lambda size=size: not client.range(b"/%d/0000000" % size).count, 600)
             source = [f"--from-backup={url}"] if has_backup else []
             found, peak = run_measured(
                 f"--endpoints={server.endpoint}", "history", f"/{size}/", "--prefix", *source
