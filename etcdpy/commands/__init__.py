@@ -7,6 +7,7 @@
     ctl             `etcdpyctl`, which talks to a running cluster through `etcdpy.client`
     utl             `etcdpyutl`, which works on the files of a stopped member, snapshots and backups
     commandline     the parser, help pages, tables and progress lines that these programs share
+    time_flags      reads the flags of `ctl` and `utl` that take a time or an age
 
 Flags, output formats and exit codes match those of etcd, because scripts depend on them. Commands
 import their code only when they run, to keep startup fast. No other package imports this one.

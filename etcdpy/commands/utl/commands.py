@@ -138,7 +138,7 @@ MOMENT_FLAGS = (
     IDENTITY,
     TIMELINE,
     Flag("revision", 0, "Stop right after the write that created this revision (default: the latest state)"),
-    Flag("time", "", "Stop at this time, including a time zone: 2026-01-31T14:05:00Z"),
+    Flag("time", "", "Stop at this time (2026-01-31T14:05:00Z) or age (10m)"),
     Flag("index", 0, "Stop after this Raft entry; leases and users can change between two revisions"),
 )
 
