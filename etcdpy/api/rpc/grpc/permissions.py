@@ -75,11 +75,11 @@ def busiest_user(member: MemberView, calls: Sequence[Call]) -> str:
     if not member.state.auth.is_enabled:
         return ""
     tokens = [token_of(call) for call in calls]
-    token = Counter(tokens).most_common(1)[0][0]
+    token: str | None = Counter(tokens).most_common(1)[0][0]
     try:
         if token is not None:  # `auth_info` would log an expired token again at each tick
             return member.state.auth.identify(token).username
-        return auth_info(member, calls[tokens.index(token)]).username
+        return auth_info(member, calls[tokens.index(None)]).username
     except AuthError:
         return ""
 
