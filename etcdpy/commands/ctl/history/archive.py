@@ -42,36 +42,24 @@ def search_archive(
     history: History, cluster: ClusterChanges, options: Options, limit: int, since_ns: int
 ) -> Findings:
     """Return the newest changes since a time. Raises BackupError, CommandError or EtcdError."""
-    timeline, newest = _wait_for_changes(history, cluster, options, limit)
+    current = history.header().revision
+    timeline = _wait_for_revision(history, options, current)
+    end = _end_of(timeline).revision
+    newest = cluster.read(limit, end, max(end, current))
     with rollback_archive.refusing_other_history(timeline):
         return _Search(history, cluster, timeline, options, limit, since_ns).run(newest)
 
 
-def _wait_for_changes(
-    history: History, cluster: ClusterChanges, options: Options, limit: int
-) -> tuple[TimelineCatalog, Findings]:
-    """Return the cluster's timeline, and the changes after its end. First wait for those to be archived."""
-    archive, current = rollback_archive.connect_archive(options), history.header().revision
-
-    def read_timeline() -> TimelineCatalog:
-        with Progress("Reading the archive", in_bytes=False):
-            return rollback_archive.choose_timeline(
-                history, Catalog(archive), unwrap(options.text("timeline"))
-            )
-
-    timeline = read_timeline()
-    end = _end_of(timeline).revision
-    newest = cluster.read(limit, end, max(end, current))
-    needed = max(newest.begins_after, newest.changes[0].revision if newest.changes else 0)
+def _wait_for_revision(history: History, options: Options, revision: int) -> TimelineCatalog:
+    """Return the cluster's timeline once it has a revision, or after `UPLOAD_WAIT_S`."""
+    archive, timeline_id = rollback_archive.connect_archive(options), unwrap(options.text("timeline"))
     deadline = time.monotonic() + rollback_archive.UPLOAD_WAIT_S
-    while _end_of(timeline).revision < needed and time.monotonic() < deadline:
-        with Progress("Waiting for the newest changes to be archived", in_bytes=False):
+    with Progress("Reading the archive", in_bytes=False):
+        while True:
+            timeline = rollback_archive.choose_timeline(history, Catalog(archive), timeline_id)
+            if _end_of(timeline).revision >= revision or time.monotonic() >= deadline:
+                return timeline
             time.sleep(rollback_archive.UPLOAD_POLL_S)
-        timeline = read_timeline()
-    end = _end_of(timeline).revision
-    newest.changes = [change for change in newest.changes if change.revision > end]
-    newest.revision, newest.begins_after = max(end, newest.revision), max(end, newest.begins_after)
-    return timeline, newest
 
 
 def _end_of(timeline: TimelineCatalog) -> Mark:
