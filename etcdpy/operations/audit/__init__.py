@@ -3,9 +3,10 @@
     audit       opens the log, and connects it to the client port, the v2 API and the expiry of leases
     operations  the name, the level and the fields of each RPC
     calls       follows one RPC, and decides its outcome
-    txns        lists the operations that a Txn has executed, or could have
+    keys        the lines of puts, deletes and Txns
     v2          follows the requests of the v2 API
-    recorder    applies the level and the filters, and sums up repeated refusals
+    recorder    applies the level and the filters
+    failures    sums up repeated failures
     lines       encodes the fields
     output      the queue and the thread that write the lines
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
 
 TICK_S: Final = 1.0
-# Repeated refusals are summed up, and lost lines reported in the ordinary log, once in this many ticks.
+# Repeated failures are summed up, and lost lines reported in the ordinary log, once in this many ticks.
 PERIOD_TICKS: Final = 10
 
 
@@ -63,7 +63,9 @@ class Audit:
             error = None if result.error is None else to_rpc_error(result.error)
             subject, nobody = id_field("lease", lease_id), self._recorder.caller("", "", "")
             fields = revocation_fields(result.response, result.revision)
-            self._recorder.record(WRITES, "lease_expire", subject, nobody, error, outcome, fields)
+            self._recorder.record(
+                WRITES, "lease_expire", subject, nobody, error, outcome, fields, is_proposed=True
+            )
 
     def _tick(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)

@@ -15,9 +15,19 @@ from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.net.tls.presented import presented_name
-from etcdpy.operations.audit import operations, txns
+from etcdpy.operations.audit import operations
+from etcdpy.operations.audit.keys import KeyLines
 from etcdpy.operations.audit.lines import id_field, key_field, range_fields
-from etcdpy.operations.audit.recorder import ALL, CHANGED, LACK_OF_RIGHTS, REFUSED, UNCHANGED, UNKNOWN, WRITES
+from etcdpy.operations.audit.recorder import (
+    ALL,
+    CHANGED,
+    LACK_OF_RIGHTS,
+    REFUSED,
+    UNCHANGED,
+    UNKNOWN,
+    WRITES,
+    Caller,
+)
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.fast_requests import fast_decode_put
 from etcdpy.server import errors
@@ -35,10 +45,10 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.grpc.router import Method
     from etcdpy.operations.audit.operations import Operation
-    from etcdpy.operations.audit.recorder import Caller, Recorder
+    from etcdpy.operations.audit.recorder import Recorder
     from etcdpy.server.proposals import Done, Response, Result
 
-# A Txn can have 100,000 operations. It gets this many lines in one step of the scheduler.
+# A Txn can have 100,000 operations. This many are visited in one step of the scheduler.
 STEP_LINES: Final = 256
 _WRITE_KINDS: Final = {
     "put": operations.PUT,
@@ -84,7 +94,7 @@ class CallAudit:
         return None if operation is None else AuditedCall(self, operation, call, data)
 
     def record_in_steps(self, lines: Iterator[None]) -> None:
-        """Run a generator that records one line for each item."""
+        """Run a generator of `KeyLines`."""
         if len(list(islice(lines, STEP_LINES))) == STEP_LINES:
             self.unfinished.add(lines)
             self.member.work.add(lambda: self.record_in_steps(lines))
@@ -144,18 +154,26 @@ class AuditedCall(Observation):
             return
         request = _decode(operation, self.data)
         operation = operations.with_action(operation, request)
-        if operation is operations.LOGIN:
-            self._user, self._token = "" if request is None else request.name, None
-        if operation is operations.TXN and request is not None:
-            outcome = _outcome_of_call(error, changes=_first_write(request) is not None)
-            self.audit.record_in_steps(_unapplied_txn(recorder, request, "", self.caller(), error, outcome))
-            return
         outcome = _outcome_of_call(error, changes=operation.changes)
-        is_skipped = operation is operations.GET and request is not None and _is_skipped(recorder, request)
-        subject = operation.subject(request)
-        recorder.record(
-            operation.level, operation.name, subject, self.caller(), error, outcome, is_skipped=is_skipped
-        )
+        if operation is operations.LOGIN:
+            name = "" if request is None else request.name
+            caller = Caller(name, self._certificate, self._remote, is_verified=error is None)
+            recorder.record(
+                operation.level, "login", "", caller, error, UNCHANGED if error is None else REFUSED
+            )
+        elif operation is operations.TXN and request is not None:
+            lines = KeyLines(recorder, "", self.caller(), error)
+            if error is not None:
+                lines.whole_txn(request, outcome)
+            elif recorder.level == ALL:
+                self.audit.record_in_steps(lines.read_txn(request))
+        else:
+            is_read = operation is operations.GET and request is not None
+            is_skipped = is_read and recorder.skips_range(request.key, request.range_end)
+            subject = operation.subject(request)
+            recorder.record(
+                operation.level, operation.name, subject, self.caller(), error, outcome, is_skipped=is_skipped
+            )
 
 
 class _Proposal:
@@ -200,10 +218,12 @@ class _Proposal:
         request = _decode(operation, self._data)
         if operation is operations.TXN:
             answer = _message(response, pb.TxnResponse)
-            call.audit.record_in_steps(_applied_txn(recorder, request, answer, revision, via, caller, error))
+            call.audit.record_in_steps(
+                KeyLines(recorder, via, caller, error).applied_txn(request, answer, revision)
+            )
         elif operation is _PUT or operation is operations.DELETE:
             answer = None if operation is _PUT else _message(response, pb.DeleteRangeResponse)
-            _record_write(recorder, request, answer, revision, via, caller, error)
+            KeyLines(recorder, via, caller, error).write(request, answer, revision)
         else:
             operation = operations.with_action(operation, request)
             subject, outcome = operation.subject(request) + via, CHANGED if operation.changes else UNCHANGED
@@ -214,14 +234,18 @@ class _Proposal:
         call, operation = self._call, self._operation
         recorder, caller, via = call.audit.recorder, call.caller(), call.via(operation)
         request = _decode(operation, self._data)
-        if operation is operations.TXN:
-            call.audit.record_in_steps(_unapplied_txn(recorder, request, via, caller, error, outcome))
-            return
-        operation = operations.with_action(operation, request)
-        outcome = outcome if operation.changes else REFUSED
-        recorder.record(
-            operation.level, operation.name, operation.subject(request) + via, caller, error, outcome
-        )
+        # Anybody can propose a request, but without a user it is refused when it is applied.
+        may_apply = bool(caller.user) or not call.audit.member.state.auth.is_enabled
+        if operation is not operations.TXN:
+            operation = operations.with_action(operation, request)
+            outcome, subject = outcome if operation.changes else REFUSED, operation.subject(request) + via
+            recorder.record(
+                operation.level, operation.name, subject, caller, error, outcome, is_proposed=may_apply
+            )
+        elif outcome == UNKNOWN and may_apply:
+            call.audit.record_in_steps(KeyLines(recorder, via, caller, error).uncertain_txn(request))
+        else:
+            KeyLines(recorder, via, caller, error).whole_txn(request, outcome)
 
 
 def outcome_of_failure(error: Exception) -> str:
@@ -261,84 +285,3 @@ def _message(response: Any, message_type: Any) -> Any:
     if isinstance(response, message_type):
         return response
     return message_type.FromString(response.SerializeToString())
-
-
-def _range_end(request: Any) -> bytes:
-    return b"" if isinstance(request, pb.PutRequest) else bytes(request.range_end)
-
-
-def _is_skipped(recorder: Recorder, request: Any) -> bool:
-    return recorder.skips_range(request.key, _range_end(request))
-
-
-def _is_write(request: Any) -> bool:
-    return isinstance(request, (pb.PutRequest, pb.DeleteRangeRequest))
-
-
-def _first_write(request: pb.TxnRequest) -> Any:
-    return next(filter(_is_write, txns.possible(request)), None)
-
-
-def _operation_of(request: Any) -> Operation:
-    if isinstance(request, pb.PutRequest):
-        return operations.PUT
-    return operations.DELETE if isinstance(request, pb.DeleteRangeRequest) else operations.GET
-
-
-def _record_write(
-    recorder: Recorder,
-    request: Any,
-    answer: Any,
-    revision: int,
-    via: str,
-    caller: Caller,
-    error: RpcError | None,
-) -> None:
-    """Record a put or a delete that was executed."""
-    operation, outcome, result = _operation_of(request), CHANGED, f',"revision":{revision}'
-    if operation is operations.DELETE:
-        outcome = CHANGED if answer.deleted else UNCHANGED
-        result = f'{result if answer.deleted else ""},"deleted":{answer.deleted}'
-    subject, is_skipped = operation.subject(request) + via, _is_skipped(recorder, request)
-    recorder.record(WRITES, operation.name, subject, caller, error, outcome, result, is_skipped=is_skipped)
-
-
-def _applied_txn(
-    recorder: Recorder,
-    request: Any,
-    response: Any,
-    revision: int,
-    via: str,
-    caller: Caller,
-    error: RpcError | None,
-) -> Iterator[None]:
-    """Record each executed write, or one line if there was none."""
-    has_written = False
-    for write, answer in txns.executed(request, response):
-        has_written = True
-        _record_write(recorder, write, answer, revision, via or ',"via":"txn"', caller, error)
-        yield None
-    if not has_written:
-        yield from _unapplied_txn(recorder, request, via, caller, error, UNCHANGED)
-
-
-def _unapplied_txn(
-    recorder: Recorder, request: Any, via: str, caller: Caller, error: RpcError | None, outcome: str
-) -> Iterator[None]:
-    """Record a Txn that is not known to have written anything.
-
-    Each key gets a line if it may have been written or read. Otherwise one line names the first.
-    """
-    parts = list(txns.possible(request))
-    writes = list(filter(_is_write, parts))
-    level, parts = (WRITES, writes) if writes else (ALL, parts)
-    if not parts or outcome == REFUSED or (writes and outcome == UNCHANGED):
-        subject = range_fields(parts[0].key, _range_end(parts[0])) if parts else ""
-        is_skipped = bool(parts) and all(_is_skipped(recorder, one) for one in parts)
-        recorder.record(level, "txn", subject + via, caller, error, outcome, is_skipped=is_skipped)
-        return
-    for part in parts if level <= recorder.level else ():
-        operation = _operation_of(part)
-        subject, is_skipped = operation.subject(part) + (via or ',"via":"txn"'), _is_skipped(recorder, part)
-        recorder.record(level, operation.name, subject, caller, error, outcome, is_skipped=is_skipped)
-        yield None

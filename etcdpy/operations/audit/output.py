@@ -15,7 +15,7 @@ from collections import deque
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.config.logs.outputs import RotatedFile, Rotation, StreamSink, open_to_append
+from etcdpy.config.logs.outputs import RotatedFile, Rotation, open_to_append
 
 if TYPE_CHECKING:
     from etcdpy.config.logs.outputs import Output
@@ -77,24 +77,40 @@ class AuditFile(RotatedFile):
         self._bytes, self._is_torn = os.fstat(self._descriptor).st_size, False
 
 
-class _Device(StreamSink):
-    """A named pipe or a device."""
+class _Stream:
+    """A standard stream, a named pipe or a device. It owns its descriptor."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._written_bytes = 0
+
+    def write(self, line: bytes) -> bool:
+        """Write data, or after a failure the rest of the same data."""
+        while self._written_bytes < len(line):
+            try:
+                self._written_bytes += os.write(self._descriptor, line[self._written_bytes :])
+            except BlockingIOError:  # another process has made a shared pipe non-blocking
+                select.select((), (self._descriptor,), ())
+            except OSError:
+                return False
+        self._written_bytes = 0
+        return True
 
     def close(self) -> None:
-        os.close(self.descriptor)
+        os.close(self._descriptor)
 
 
 def open_output(name: str, rotation: Rotation) -> tuple[Output, int]:
     """Return the output and the size of its writes. Raises OSError."""
     # Writes of this size to a pipe are never mixed with the lines of another writer.
     if name in _STREAMS:
-        return StreamSink(_STREAMS[name]), select.PIPE_BUF
+        return _Stream(os.dup(_STREAMS[name])), select.PIPE_BUF
     path = Path(name)
     if not path.exists() or path.is_file():
         return AuditFile(path.resolve(), rotation), FILE_BATCH_BYTES  # a link must not be rotated away
     # A pipe that is open for reading too needs no reader yet.
     access = os.O_RDWR if stat.S_ISFIFO(path.stat().st_mode) else os.O_WRONLY
-    return _Device(os.open(path, access | os.O_CLOEXEC | os.O_NOCTTY)), select.PIPE_BUF
+    return _Stream(os.open(path, access | os.O_CLOEXEC | os.O_NOCTTY)), select.PIPE_BUF
 
 
 class Writer:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import GO_NAMES, TABLE
 from etcdpy.foundation.addresses import host_of
-from etcdpy.foundation.repeats import Repeats
+from etcdpy.operations.audit.failures import Failures
 from etcdpy.operations.audit.lines import Heads, caller_fields, text_field
 from etcdpy.state import auth
 
@@ -31,10 +31,6 @@ UNKNOWN: Final = "unknown"
 QUEUE_BYTES_MAX: Final = 6 << 20
 ADMIN_QUEUE_BYTES_MAX: Final = 7 << 20
 ADMIN_CHANGE_QUEUE_BYTES_MAX: Final = 8 << 20
-# Within a period, this many like refusals get a line each, and ten times as many of all kinds. The others are
-# counted, at most for `SUMS_MAX` callers.
-REFUSAL_LINES_MAX: Final = 20
-SUMS_MAX: Final = 100
 
 # Only these texts are recorded, because others may quote the request.
 _FIXED_TEXTS: Final = frozenset(text for _, text in TABLE.values())
@@ -47,13 +43,19 @@ _OK: Final = ',"code":"OK"'
 
 
 class Caller:
-    """Who has sent a request. Each part is empty if it is unknown."""
+    """Who has sent a request. Each part is empty if it is unknown.
 
-    def __init__(self, user: str, certificate: str, remote: str, *, is_skipped: bool) -> None:
+    Attributes:
+        is_verified: false if `user` is only the name in a failed login.
+        is_skipped: whether the caller's successful reads and writes are left out.
+    """
+
+    def __init__(self, user: str, certificate: str, remote: str, *, is_verified: bool = True) -> None:
         self.user = user
         self.certificate = certificate
         self.remote = remote
-        self.is_skipped = is_skipped
+        self.is_verified = is_verified
+        self.is_skipped = False
         self.fields = caller_fields(user, certificate, remote)
 
 
@@ -75,16 +77,15 @@ class Recorder:
         self._skipped_prefixes = [one.encode("utf-8", "surrogateescape") for one in prefixes]
         self._callers: dict[str, Caller] = {}
         self._queued_bytes = self._reported_lines = 0
-        self._refusals: Repeats[tuple[str, str, str]] = Repeats(REFUSAL_LINES_MAX, 10 * REFUSAL_LINES_MAX)
-        self._sums: dict[tuple[str, str, str], int] = {}
+        self._failures = Failures()
 
     def caller(self, user: str, certificate: str, remote: str) -> Caller:
         """Return a caller. They are cached, because a connection makes many requests."""
         known = self._callers.get(remote)
         if known is None or known.user != user or known.certificate != certificate:
+            known = self._callers[remote] = Caller(user, certificate, remote)
             # Kubernetes' API server has a certificate, but usually no user.
-            is_skipped = (user or certificate) in self._skipped_users
-            known = self._callers[remote] = Caller(user, certificate, remote, is_skipped=is_skipped)
+            known.is_skipped = (user or certificate) in self._skipped_users
         return known
 
     def skips_range(self, key: bytes, range_end: bytes) -> bool:
@@ -105,6 +106,7 @@ class Recorder:
         result: str = "",
         *,
         is_skipped: bool = False,
+        is_proposed: bool = False,
     ) -> None:
         """Write the line of an event, unless the level or a filter leaves it out.
 
@@ -112,6 +114,8 @@ class Recorder:
             subject, result: the encoded fields that say what was asked for, and what came of it.
             error: the status that the client got.
             is_skipped: whether `skips_range` holds for the event's keys.
+            is_proposed: whether the request is in the raft log, or may be. If its outcome is unknown, it is
+                never summed up.
         """
         status = _OK
         if error is not None:
@@ -120,10 +124,10 @@ class Recorder:
                 level = ADMIN
         if level > self.level:
             return
-        if outcome == REFUSED:
-            if self._sums_up(op, caller, status):
-                return
-        elif level != ADMIN and (is_skipped or caller.is_skipped) and outcome != UNKNOWN:
+        if level != ADMIN and (is_skipped or caller.is_skipped) and outcome in (CHANGED, UNCHANGED):
+            return
+        has_failed = error is not None and outcome != CHANGED and not (is_proposed and outcome == UNKNOWN)
+        if has_failed and self._sums_up(op, caller, status, outcome):
             return
         bytes_max = QUEUE_BYTES_MAX
         if level == ADMIN:
@@ -132,25 +136,20 @@ class Recorder:
         line = f'{head},"op":"{op}"{subject}{caller.fields}{status},"outcome":"{outcome}"{result}}}\n'
         self._add(line, bytes_max)
 
-    def _sums_up(self, op: str, caller: Caller, status: str) -> bool:
-        """Count a refusal and return True if there have been too many like it."""
-        kind = (op, caller_fields(caller.user, caller.certificate, host_of(caller.remote)), status)
-        if self._refusals.admits(kind):
+    def _sums_up(self, op: str, caller: Caller, status: str, outcome: str) -> bool:
+        """Count a failure and return True if its caller has had too many."""
+        host = host_of(caller.remote)
+        source = caller_fields(caller.user if caller.is_verified else "", caller.certificate, host)
+        if self._failures.gets_line(source):
             return False
-        if kind not in self._sums and len(self._sums) >= SUMS_MAX:
-            kind = (op, "", "")
-        self._sums[kind] = self._sums.get(kind, 0) + 1
+        fields = f',"op":"{op}"{caller_fields(caller.user, caller.certificate, host)}{status}'
+        self._failures.count(source, fields, f',"outcome":"{outcome}"')
         return True
 
     def end_period(self) -> None:
-        """Write the sums of the refusals that got no line."""
-        sums, self._sums = self._sums, {}
-        self._refusals.reset()
-        for (op, caller, status), count in sums.items():
-            line = (
-                f'{self._heads.now()},"op":"{op}"{caller}{status},"outcome":"{REFUSED}","count":{count}}}\n'
-            )
-            self._add(line, ADMIN_QUEUE_BYTES_MAX, count)
+        """Write the sums of the failures that got no line."""
+        for fields, count in self._failures.end_period().items():
+            self._add(f'{self._heads.now()}{fields},"count":{count}}}\n', ADMIN_QUEUE_BYTES_MAX, count)
 
     def tick(self) -> None:
         self._callers.clear()

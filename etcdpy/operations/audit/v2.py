@@ -49,7 +49,9 @@ class V2Audit:
             key = path.removeprefix(KEYS_ROOT) or "/"
             is_skipped = self._recorder.skips_range(key.encode("utf-8", "surrogatepass"), b"")
             subject, error = text_field("key", key) + _VIA, _status(result.error)
-            self._recorder.record(level, op, subject, caller, error, outcome, fields, is_skipped=is_skipped)
+            self._recorder.record(
+                level, op, subject, caller, error, outcome, fields, is_skipped=is_skipped, is_proposed=True
+            )
 
         return record
 

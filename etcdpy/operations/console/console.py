@@ -20,6 +20,7 @@ from etcdpy.operations.console.findings import Findings
 from etcdpy.operations.console.member_calls import MemberCalls
 from etcdpy.operations.console.pages import find_page
 from etcdpy.operations.console.usage import scan_usage
+from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.rpc.grpc.router import Router
     from etcdpy.api.rpc.port.listeners import Listeners
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
@@ -62,10 +64,12 @@ class Console:
         self._access = HttpAccess(config, member)
         self._serves_other_machines = config.enable_console
         self._backpressure = UNLIMITED
+        self._router: Router | None = None
 
     def start(self, listeners: Listeners) -> None:
         """Start sampling the member's activity. Sampling stops when the listeners stop."""
         self._backpressure = listeners.port.backpressure
+        self._router = listeners.port.router
         listeners.every(INTERVAL_S, self._activity.sample)
 
     async def stop(self) -> None:
@@ -102,9 +106,14 @@ class Console:
         client = client_of(request, self._backpressure)
         call = GatewayCall(request.path, metadata_of(request.headers), request.peer, None, client)
         try:
-            return await self._call(request, call, name, body)
+            response = await self._call(request, call, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
-            return rpc_error_response(to_rpc_error(self._member.guard.explain(error)))
+            status = to_rpc_error(self._member.guard.explain(error))
+            call.fail(status)
+            return rpc_error_response(status)
+        else:
+            call.finish()
+            return response
         finally:
             call.release()
 
@@ -141,12 +150,21 @@ class Console:
         elif name == "findings":  # like status and metrics, doctor's report is open to every user
             response = await self._findings.report(self._require_login(call))
         elif name == "versions":
-            response = self._list_versions(call, *_parse_versions_request(body))
+            key, before = _parse_versions_request(body)
+            self._log_as(call, "/etcdserverpb.KV/Range", RangeRequest(key=key).SerializeToString())
+            response = self._list_versions(call, key, before)
         elif name == "usage":
+            self._log_as(call, "/etcdpy.Usage/Scan", b"")
             response = await scan_usage(self._member, request, call, body)
         else:
             raise RpcError(Code.NOT_FOUND, "Not Found")
         return Response(200, json.dumps(response), JSON)
+
+    def _log_as(self, call: Call, path: str, data: bytes) -> None:
+        """Let the logs record a call that reads keys as the RPC that is most like it."""
+        if self._router is not None and (method := self._router.method(path)) is not None:
+            call.path = path
+            self._router.follow(method, call, data)
 
     def _require_login(self, call: Call) -> str | None:
         """Require a logged-in user. Return the token, or None if authentication is disabled."""

@@ -229,6 +229,22 @@ def test_v2_requests(tmp_path):
     ]
 
 
+def test_console_and_read_only_txn(tmp_path):
+    with audited(tmp_path, "--audit-log-level=all") as member:
+        require_login(member.client, "ann")
+        token = member.client.log_in("ann", PASSWORD).token
+        for key, status in [(b"/app/k", 200), (b"/other", 403)]:
+            body = json.dumps({"key": base64.b64encode(key).decode()}).encode()
+            assert http(member.server.url + "/console/versions", body=body, Authorization=token) == status
+        member.client.call(pb.TxnRequest(compare=[never()], success=[get(b"/app/a", b"/app/b")]))
+        assert member.lines()[-4:] == [
+            {"op": "get", "key": "/app/k", "user": "ann", **READ},
+            {"op": "get", "key": "/other", "user": "ann", **DENIED},
+            {"op": "get", "key": "/app/a", "range_end": "/app/b", "via": "txn", "user": "ann", **READ},
+            {"op": "get", "key": "/app/none", "via": "txn", "user": "ann", **READ},
+        ]
+
+
 def test_expired_lease_is_recorded_without_a_caller(tmp_path):
     with audited(tmp_path) as member:
         member.client.call(pb.LeaseGrantRequest(ID=7, TTL=2))

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from math import inf
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
 from etcdpy import embed
+from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.config.logs.logger import Logger
+from etcdpy.operations.audit.keys import SUMMED_PARTS_MAX, KeyLines
+from etcdpy.operations.audit.recorder import WRITES as WRITE_LEVEL
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.errors import Timeout
 from tests.operations.audit.auditing import brief, get, never, put, read_lines
@@ -59,6 +63,41 @@ def test_write_that_is_applied_beyond_the_quota_has_changed(tmp_path, name):
     assert refused["outcome"] == "refused"
 
 
+def test_calls_that_end_before_any_check_cannot_flood_the_log(tmp_path):
+    async def scenario():
+        (config,) = configurations(tmp_path, 1, audit_log_path=str(path), unsafe_no_fsync=True)
+        server = await embed.start(config, Logger.silent())
+        router = server._listeners.port.router
+        for request in [
+            pb.TxnRequest(success=[put(b"k")] * 4000),
+            pb.AuthenticateRequest(name="root"),
+            *[pb.AuthUserAddRequest(name="eve")] * 1000,
+        ]:
+            call = GatewayCall(UNARY[type(request)][0], {}, "10.0.0.1:1", None)
+            router.follow(router.method(call.path), call, request.SerializeToString())
+            call.cancel()
+        await server.stop()
+
+    path = tmp_path / "audit.log"
+    run(scenario())
+    assert [(line["op"], line["outcome"], line.get("count")) for line in lines_of(path)] == [
+        ("txn", "unknown", None),
+        ("login", "refused", None),
+        *[("user_add", "unknown", None)] * 18,
+        ("user_add", "unknown", 982),
+    ]
+
+
+def test_only_the_start_of_a_refused_txn_is_examined():
+    seen = []
+    recorder = SimpleNamespace(
+        skips_range=lambda *_: True, record=lambda *line, **more: seen.append((line[:3], more))
+    )
+    request = pb.TxnRequest(success=[{}, {"request_txn": {}}] * SUMMED_PARTS_MAX, failure=[put(b"late")])
+    KeyLines(recorder, "", None, None).whole_txn(request, "refused")
+    assert seen == [((WRITE_LEVEL, "txn", ""), {"is_skipped": False})]
+
+
 def test_cancelled_write_is_recorded_when_it_commits_and_a_lost_one_is_unknown(tmp_path):
     async def scenario():
         async with cluster(tmp_path, audit_log_path=str(path)) as servers:
@@ -69,7 +108,9 @@ def test_cancelled_write_is_recorded_when_it_commits_and_a_lost_one_is_unknown(t
                 call = send(channel, WRITES["put"])
                 await wait_until(lambda: held)
                 call.cancel()
-                await wait_until(lambda: not leader._listeners.port.request_bytes)
+                await wait_until(
+                    lambda: not any(one.open_calls for one in leader._listeners.port.connections)
+                )
                 propose(*held[0])
                 await wait_until(lambda: leader.member.state.store.revision == 2)
                 leader.api.propose = propose

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import os
 import stat
 import threading
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,8 +20,8 @@ from etcdpy.config.settings import Config
 from etcdpy.operations.audit import operations, output
 from etcdpy.operations.audit.audit import Audit
 from etcdpy.operations.audit.lines import key_field
-from etcdpy.operations.audit.recorder import ADMIN, CHANGED, REFUSED, UNCHANGED, WRITES
-from etcdpy.state.auth import PermissionDenied
+from etcdpy.operations.audit.recorder import ADMIN, CHANGED, REFUSED, UNCHANGED, WRITES, Caller
+from etcdpy.state.auth import AuthFailed, PermissionDenied
 from tests.operations.audit.auditing import read_lines
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import eventually
@@ -115,7 +117,36 @@ def test_flood_of_refusals_is_summed_up(tmp_path, callers):
     lines = read_lines(path)
     assert [line["op"] for line in lines].count("user_grant_role") == 2
     assert events_of(line for line in lines if line["outcome"] == "refused") == 100_000
-    assert len(lines) < 310
+    assert len(lines) < 610
+
+
+def test_failed_logins_with_many_names_hide_no_other_caller(tmp_path):
+    log, failed = Log(path := tmp_path / "audit.log"), to_rpc_error(AuthFailed())
+    for number in range(1000):
+        log.recorder.record(
+            ADMIN, "login", "", Caller(f"u{number}", "", "10.0.0.2:1", is_verified=False), failed, REFUSED
+        )
+    log.admin("delete", REFUSED, to_rpc_error(PermissionDenied()), "ann")
+    log.close()
+    lines = read_lines(path)
+    assert [line.get("user") for line in lines if line["op"] == "delete"] == ["ann"]
+    assert (len(lines), events_of(lines), lines[-1]["remote"]) == (32, 1001, "10.0.0.2")
+
+
+def test_stream_continues_where_a_failed_write_has_ended(monkeypatch):
+    written = []
+
+    def write(descriptor, data):
+        written.append(b"" if len(written) == 1 else data[:4])
+        if not written[-1]:
+            raise OSError(errno.ENOSPC, "full")
+        return len(written[-1])
+
+    stream, _ = output.open_output(os.devnull, outputs.Rotation())
+    monkeypatch.setattr(output, "os", SimpleNamespace(write=write, close=os.close))
+    assert [stream.write(b"first line\n") for _ in range(2)] == [False, True]
+    stream.close()
+    assert b"".join(written) == b"first line\n"
 
 
 def test_rotation_keeps_the_newest_files_and_the_link(tmp_path):

@@ -11,6 +11,6 @@ backpressure       queues RPCs under overload
 size_classes       gives reads of each size their own turn
 errors             the gRPC status and text of each exception
 call_metrics       the `grpc_server_*` metrics
-observation        the hooks through which a log follows an RPC
+observation        the hooks through which the audit log follows an RPC
 request_log        logs slow RPCs, and all of them at the level `debug`
 """

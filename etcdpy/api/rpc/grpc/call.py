@@ -56,8 +56,9 @@ class Call(ABC):
         client: the backpressure state of the RPC's connection.
         deadline: the client's deadline in event loop time, or None.
         counts: the metrics counters for this method and client version.
-        observation: follows the RPC for a log, or None. The transport reports the response and the end to it.
+        observation: follows the RPC for a log, or None. The transport reports the end to it.
         started_at: when the handler was invoked, or 0 if RPCs are not timed.
+        request, response, response_bytes: kept while an RPC is timed. A response in parts has only a size.
     """
 
     __slots__ = (
@@ -72,6 +73,9 @@ class Call(ABC):
         "on_writable",
         "path",
         "peer",
+        "request",
+        "response",
+        "response_bytes",
         "started_at",
     )
 
@@ -90,6 +94,9 @@ class Call(ABC):
         self.deadline = deadline
         self.counts = UNCOUNTED
         self.started_at = 0.0
+        self.request = b""
+        self.response: bytes | None = None
+        self.response_bytes = 0
         self.observation: Observation | None = None
         self.on_message: Callable[[bytes], None] | None = None
         self.on_half_close: Callable[[], None] | None = None

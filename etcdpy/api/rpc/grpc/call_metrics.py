@@ -17,8 +17,9 @@ from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES
 from etcdpy.foundation.metrics import Family, Histogram, labels
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
+    from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.router import Method
 
 # Limit on distinct client version labels. Real clients use a few dozen versions, but any text can be sent.
@@ -44,10 +45,19 @@ _CLIENT_RECEIVED: Final = "The total number of bytes received from grpc clients.
 _CLIENT_SENT: Final = "The total number of bytes sent to grpc clients."
 
 
+class SlowCallWarning:
+    """A threshold for slow RPCs, and the callback that receives each slow one and its duration."""
+
+    def __init__(self, threshold_s: float, warn: Callable[[Call, float], None]) -> None:
+        self.threshold_s = threshold_s
+        self.warn = warn
+
+
 class CallCounts:
     """Counters for one method and client version, updated by the transports and the router."""
 
-    def __init__(self) -> None:
+    def __init__(self, slow: SlowCallWarning | None = None) -> None:
+        self.slow = slow
         self.started = 0
         self.refused = 0
         """RPCs that the router rejected early. `etcd_server_client_requests_total` excludes them."""
@@ -63,8 +73,11 @@ class CallCounts:
         self.extra_pieces = 0
         self.handling: Histogram | None = None
 
-    def ended(self, seconds: float) -> None:
+    def ended(self, call: Call, seconds: float) -> None:
         """Record the duration of a call that has ended."""
+        if self.slow is not None and seconds > self.slow.threshold_s:
+            self.slow.warn(call, seconds)
+        call.request, call.response = b"", None
         if self.handling is None:
             self.handling = Histogram(HANDLING_BOUNDS)
         self.handling.observe(seconds)
@@ -115,6 +128,13 @@ class CallMetrics:
         self._by_method: dict[str, dict[str, CallCounts]] = {method.path: {} for method in methods}
         self._methods = {method.path: method for method in methods}
         self._versions: set[str] = set()
+        self._slow: dict[str, SlowCallWarning] = {}
+
+    def set_slow_call_warning(self, threshold_s: float, warn: Callable[[Call, float], None]) -> None:
+        """Call `warn(call, seconds)` for each unary RPC slower than the threshold. Needs `Router.clock`."""
+        for path, method in self._methods.items():
+            if method.kind.has_one_response:
+                self._slow[path] = SlowCallWarning(threshold_s, warn)
 
     def counts(self, method: Method | None, version: str | None) -> CallCounts:
         """Return the counters for a method and a client version."""
@@ -128,7 +148,7 @@ class CallMetrics:
         by_version = self._by_method[method.path]
         found = by_version.get(version)
         if found is None:
-            found = by_version[version] = CallCounts()
+            found = by_version[version] = CallCounts(self._slow.get(method.path))
         return found
 
     def families(self, *, extensive: bool) -> Iterator[Family]:

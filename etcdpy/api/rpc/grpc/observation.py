@@ -1,10 +1,8 @@
-"""The hooks through which a log follows one RPC. A call has no `Observation` unless such a log is enabled."""
+"""The hooks through which the audit log follows one RPC. Without that log, a call has no `Observation`."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
-
-from mypy_extensions import mypyc_attr
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.errors import RpcError
@@ -12,7 +10,6 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Done
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Observation:
     """Follows one RPC, and the internal calls that it makes. The methods of this base class do nothing."""
 
@@ -25,9 +22,6 @@ class Observation:
 
     def watching(self, request: WatchCreateRequest, refusal: RpcError | None) -> None:
         """A watch was created or refused."""
-
-    def replying(self, size: int, message: bytes | None) -> None:
-        """The response of a unary RPC is sent. `message` is None if it is sent in parts."""
 
     def ended(self, error: RpcError | None) -> None:
         """The RPC has ended. Called once."""

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import time
+from datetime import UTC, datetime, timedelta
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf import text_encoding
 from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import FAULTS
-from etcdpy.api.rpc.grpc.observation import Observation
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
-from etcdpy.config.logs.logger import Level, timestamp
+from etcdpy.config.logs.logger import Level
 from etcdpy.foundation.durations import duration_text
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -19,11 +20,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.errors import RpcError
-    from etcdpy.api.rpc.grpc.router import Method, Observe
+    from etcdpy.api.rpc.grpc.router import Router
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.server.proposals import Done
 
 # The default of --warning-unary-request-duration.
 UNARY_WARNING_S: Final = 0.3
@@ -39,74 +38,44 @@ _SHOWN: Final[dict[str, tuple[type[Message], type[Message]]]] = {
 }
 
 
-def with_request_log(config: Config, log: Logger, observe: Observe | None) -> Observe | None:
-    """Add the log to an observer. It is off unless it is asked for, because it must time every RPC."""
+def log_requests(router: Router, config: Config, log: Logger) -> None:
+    """Enable the line if it is asked for. It is off by default, because every RPC must be timed."""
     threshold_s = config.warning_unary_request_duration_s
-    is_set = threshold_s != UNARY_WARNING_S or config.is_set("warning-unary-request-duration")
-    if not is_set and not log.is_enabled_for(Level.DEBUG):
-        return observe
+    is_debug = log.is_enabled_for(Level.DEBUG)
+    if (
+        threshold_s == UNARY_WARNING_S
+        and not config.is_set("warning-unary-request-duration")
+        and not is_debug
+    ):
+        return
 
-    def observe_and_time(method: Method, call: Call, data: bytes) -> Observation | None:
-        other = None if observe is None else observe(method, call, data)
-        if not method.kind.has_one_response:
-            return other
-        return _TimedCall(log, threshold_s, call, data, other or Observation())
+    def write(call: Call, seconds: float) -> None:
+        fields = _fields(call, seconds, router.backpressure.busiest_user([call]))
+        if seconds > threshold_s:
+            log.warn("request stats", **fields)
+        else:
+            log.debug("request stats", **fields)
 
-    return observe_and_time
+    # Not the event loop's clock, which may stand still while a large response is built.
+    router.clock = time.perf_counter
+    router.metrics.set_slow_call_warning(-inf if is_debug else threshold_s, write)
 
 
-class _TimedCall(Observation):
-    """Passes everything on to `other`, and logs the call when it ends."""
-
-    def __init__(self, log: Logger, threshold_s: float, call: Call, data: bytes, other: Observation) -> None:
-        self._log = log
-        self._threshold_s = threshold_s
-        self._path, self._remote = call.path, call.peer
-        self._data = data
-        self._other = other
-        self._user = ""
-        self._response: bytes | None = None
-        self._response_bytes = 0
-        self._start_time = timestamp()
-        # Not the event loop's clock, which may stand still while a large response is built.
-        self._started_at = time.perf_counter()
-
-    def identified(self, user: str) -> None:
-        self._user = user
-        self._other.identified(user)
-
-    def proposing(self, kind: str, data: bytes) -> Done | None:
-        return self._other.proposing(kind, data)
-
-    def watching(self, request: pb.WatchCreateRequest, refusal: RpcError | None) -> None:
-        self._other.watching(request, refusal)
-
-    def replying(self, size: int, message: bytes | None) -> None:
-        self._response_bytes, self._response = size, message
-
-    def ended(self, error: RpcError | None) -> None:
-        self._other.ended(error)
-        seconds = time.perf_counter() - self._started_at
-        if seconds > self._threshold_s:
-            self._log.warn("request stats", **self._fields(seconds))
-        elif self._log.is_enabled_for(Level.DEBUG):
-            self._log.debug("request stats", **self._fields(seconds))
-
-    def _fields(self, seconds: float) -> dict[str, object]:
-        request_type, response_type = _SHOWN.get(self._path, (None, None))
-        request, response = _decode(request_type, self._data), _decode(response_type, self._response)
-        return {
-            "start time": self._start_time,
-            "time spent": duration_text(seconds),
-            "remote": self._remote,
-            "response type": self._path,
-            "request count": _request_count(request, response),
-            "request size": len(self._data),
-            "response count": _response_count(response),
-            "response size": self._response_bytes,
-            "request content": "" if request is None else describe(request),
-            **({"user": self._user[:CONTENT_LENGTH_MAX]} if self._user else {}),
-        }
+def _fields(call: Call, seconds: float, user: str) -> dict[str, object]:
+    request_type, response_type = _SHOWN.get(call.path, (None, None))
+    request, response = _decode(request_type, call.request), _decode(response_type, call.response)
+    return {
+        "start time": f"{datetime.now(UTC) - timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S.%fZ}",
+        "time spent": duration_text(seconds),
+        "remote": call.peer,
+        "response type": call.path,
+        "request count": _request_count(request, response),
+        "request size": len(call.request),
+        "response count": _response_count(response),
+        "response size": call.response_bytes,
+        "request content": "" if request is None else describe(request),
+        **({"user": user[:CONTENT_LENGTH_MAX]} if user else {}),
+    }
 
 
 def _decode(message_type: type[Message] | None, data: bytes | None) -> Any:

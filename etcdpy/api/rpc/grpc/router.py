@@ -159,7 +159,7 @@ class Router:
         self._methods = {method.path: streams.track(method) for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
-        """The clock for timing RPCs. Set only for `--metrics=extensive`."""
+        """The clock for timing RPCs. Set only for `--metrics=extensive` or the request log."""
         self.observe: Observe | None = None
         """Called with each new RPC and its request, if a log follows the RPCs."""
         self._services = frozenset(path[1:].rpartition("/")[0] for path in self._methods)
@@ -234,7 +234,7 @@ class Router:
     def follow(self, method: Method, call: Call, data: bytes) -> None:
         """Start to time and to observe a call, as far as that is enabled."""
         if self.clock is not None:
-            call.started_at = self.clock()
+            call.started_at, call.request = self.clock(), data
         if self.observe is not None and call.observation is None:
             call.observation = self.observe(method, call, data)
 

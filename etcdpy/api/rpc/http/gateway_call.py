@@ -82,8 +82,8 @@ class GatewayCall(Call):
 
     def reply(self, message: bytes) -> None:
         """Queue the response of a unary RPC and end the RPC."""
-        if self.observation is not None:
-            self.observation.replying(len(message), message)
+        if self.started_at:
+            self.response, self.response_bytes = message, len(message)
         self.send(message)
         self.finish()
 
@@ -125,8 +125,7 @@ class GatewayCall(Call):
 
     def start_long_reply(self, size: int) -> None:
         """Start a large response. It is either converted to JSON incrementally or buffered in full."""
-        if self.observation is not None:
-            self.observation.replying(size, None)
+        self.response_bytes = size
         if self.range_json is None:
             self._long_reply = BytesIO()
             self._reserve(self.copies * size)
@@ -175,7 +174,7 @@ class GatewayCall(Call):
         else:
             self.counts.failed[code] += 1
         if self.started_at:
-            self.counts.ended(self.clock() - self.started_at)
+            self.counts.ended(self, self.clock() - self.started_at)
 
     def pause_reading(self) -> None:
         """Stop reading messages from the client."""

@@ -353,6 +353,9 @@ class Http2Call(Call):
         self.on_writable = None
         self.counts = route.counts if is_whole else UNCOUNTED  # replaced when the handler is invoked
         self.started_at = 0.0
+        self.request = b""
+        self.response = None
+        self.response_bytes = 0
         self.observation = None
         self.route = route
         self.stream_id = stream_id
@@ -570,8 +573,8 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += size
-        if self.observation is not None:
-            self.observation.replying(size, message)
+        if self.started_at:
+            self.response, self.response_bytes = message, size
         engine = connection.engine
         prefix = _PREFIXES[size] if size < len(_PREFIXES) else size.to_bytes(PREFIX_BYTES, "big")
         if size <= LARGE_REPLY_BYTES:
@@ -598,8 +601,7 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += length
-        if self.observation is not None:
-            self.observation.replying(length, None)
+        self.response_bytes = length
         engine.sender.send_headers(self.stream_id, _RESPONSE)
         engine.sender.send_many_parts(self.stream_id, b"\0" + length.to_bytes(4, "big") + head, parts, size)
         engine.sender.send_headers(self.stream_id, _OK, end_stream=True)
@@ -616,8 +618,7 @@ class Http2Call(Call):
         self._sent_headers = True
         self._connection.engine.sender.send_headers(self.stream_id, _RESPONSE)
         self.counts.reply_bytes += size
-        if self.observation is not None:
-            self.observation.replying(size, None)
+        self.response_bytes = size
         self._unsent_bytes = PREFIX_BYTES + size
         self.continue_long_reply([b"\0" + size.to_bytes(4, "big")])
 
@@ -737,7 +738,7 @@ class Http2Call(Call):
         if self.started_at:
             clock = connection.router.clock
             if clock is not None:
-                self.counts.ended(clock() - self.started_at)
+                self.counts.ended(self, clock() - self.started_at)
         self._closed = True
         # Break the reference cycles between call and service. Otherwise thousands of short streams would be
         # left to the garbage collector, which stops the whole process.

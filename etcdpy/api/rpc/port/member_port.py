@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.api.rpc.grpc.request_log import with_request_log
+from etcdpy.api.rpc.grpc.request_log import log_requests
 from etcdpy.api.rpc.http.access import HttpAccess
 from etcdpy.api.rpc.http.debug import log_level_route, pprof_routes, vars_route
 from etcdpy.api.rpc.http.gateway import Gateway
@@ -56,7 +56,8 @@ def member_listeners(
         tracing=tracing,
         further=methods,
     )
-    router.observe = with_request_log(config, log, observe)
+    router.observe = observe
+    log_requests(router, config, log)
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
     health = HealthEndpoints(member)
