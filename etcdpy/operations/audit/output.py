@@ -24,7 +24,7 @@ STANDARD_OUTPUT: Final = "-"
 _STREAMS: Final = {STANDARD_OUTPUT: 1, "/dev/stdout": 1, "/dev/stderr": 2}
 FILE_BATCH_BYTES: Final = 1 << 16
 # The thread waits this long for further lines, so that it takes the GIL once for many of them.
-GATHER_S: Final = 0.02
+GATHER_S: Final = 0.05
 RETRY_S: Final = 0.5
 CLOSE_S_MAX: Final = 1.0
 

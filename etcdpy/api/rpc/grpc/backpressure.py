@@ -276,7 +276,8 @@ class Client(Lane):
 
     def add_step(self, work: Scheduler, step: Callable[[], None], size: int) -> None:
         """Run a step of a read of `size` bytes later, when its size class has its turn."""
-        if self.shared is UNLIMITED:  # which belongs to no member, and so has no scheduler
+        # `UNLIMITED` belongs to no member, and so has no scheduler.
+        if self.shared is UNLIMITED or not self.shared.has_waiting_reads:
             work.add(step, self)
         else:
             self.shared.read_steps.add(step, self, size)
@@ -442,6 +443,11 @@ class Backpressure:
     def is_short(self) -> bool:
         """Whether the server is under memory pressure: responses use a quarter of their budget or more."""
         return self.memory.used >= self.short_bytes
+
+    @property
+    def has_waiting_reads(self) -> bool:
+        """Whether a running read waits for CPU time. If none does, the next needs no queue by size."""
+        return self._later_steps.size > 0
 
     @property
     def is_crowded(self) -> bool:
