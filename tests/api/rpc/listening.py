@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 import uvloop
 
 from etcdpy.api.rpc.port.member_port import member_listeners
+from etcdpy.config.logs.logger import Level
 from etcdpy.config.settings import Config
 from etcdpy.net.http2 import PREFACE
 from etcdpy.net.http2.hpack import Decoder
@@ -82,6 +83,9 @@ class LogRecorder:
         self.lines.append((message, fields))
 
     debug = warn = error = info
+
+    def is_enabled_for(self, level: Level) -> bool:
+        return level > Level.DEBUG
 
     def find(self, message: str) -> list[dict[str, object]]:
         """Return the fields of every line with this message."""
