@@ -14,7 +14,11 @@ HOLD_S_MAX = 60.0
 # Above these fractions of the quota, a compaction waits only for responses, and only for those whose clients
 # have read something within these seconds. A socket's buffer hides the progress on a slow link for seconds.
 UNREAD_S_BY_QUOTA_SHARE = ((0.95, 2.0), (0.8, 10.0))
-# Time is counted in intervals of this length. A longer one is a pause of this member, and counts as no more.
+# If writes would reach the quota within `AHEAD_S`, a client must have read something within this time.
+UNREAD_S_BEFORE_FULL = 0.3
+AHEAD_S = 1.0
+# Time is counted in intervals of this length, and at each tick while a compaction waits. An interval above
+# `PAUSE_S` is a pause of this member, and counts as no more.
 CHECK_S = 0.5
 PAUSE_S = 1.0
 LOGGED_CLIENTS_MAX = 3
@@ -32,17 +36,22 @@ class CompactionHolds:
         self._scheduled: deque[tuple[int, float]] = deque()
         # For each response in progress: its `progress`, and for how long that has not changed.
         self._unread: dict[HeldResponse, tuple[object, float]] = {}
+        # The time and the size of the data at each tick of the last `AHEAD_S`, while a compaction waits.
+        self._sizes: deque[tuple[float, int]] = deque()
 
     def tick(self, now: float) -> None:
         """Count the time that compactions have waited and that responses have been unread."""
-        if now < self._checked_at + CHECK_S:
-            return
         member = self._member
+        compactor = member.state.store.compactor
+        if now < self._checked_at + CHECK_S and not compactor.is_pending:
+            return
         passed_s = min(now - self._checked_at, max(PAUSE_S, 2 * member.config.heartbeat_interval_ms / 1000))
         self._checked_at = now
-        compactor = member.state.store.compactor
+        while self._sizes and now - self._sizes[0][0] > AHEAD_S:
+            self._sizes.popleft()
         if compactor.is_held:
             self._held_s += passed_s
+            self._sizes.append((now, member.state.backend.live_bytes))
         before, self._unread = self._unread, {}
         for response in compactor.responses():
             progress = response.progress()
@@ -84,11 +93,19 @@ class CompactionHolds:
 
     def _needs_space(self, responses: list[HeldResponse]) -> bool:
         """Return whether the quota is nearly reached, and none of these responses is being read."""
+        unread_s_max = self._unread_s_max()
+        return unread_s_max is not None and all(self._unread_s(one) >= unread_s_max for one in responses)
+
+    def _unread_s_max(self) -> float | None:
+        """Return how long a response may be unread, or None while there is space."""
         state = self._member.state
-        for share, unread_s_max in UNREAD_S_BY_QUOTA_SHARE:
-            if 0 < share * state.quota.limit_bytes <= state.backend.live_bytes:
-                return all(self._unread_s(response) >= unread_s_max for response in responses)
-        return False
+        live, quota = state.backend.live_bytes, state.quota.limit_bytes
+        growth = live - self._sizes[0][1] if self._sizes else 0
+        if growth > 0 and 0 < quota <= live + growth:
+            return UNREAD_S_BEFORE_FULL
+        return next(
+            (seconds for share, seconds in UNREAD_S_BY_QUOTA_SHARE if 0 < share * quota <= live), None
+        )
 
     def _unread_s(self, response: HeldResponse) -> float:
         last, unread_s = self._unread.get(response, (None, 0.0))

@@ -50,6 +50,7 @@ class Compacting:
         self.store = scene.member.state.store
         quota, backend = SimpleNamespace(limit_bytes=100), SimpleNamespace(live_bytes=100 * quota_share)
         state = SimpleNamespace(store=self.store, quota=quota, backend=backend)
+        self.backend = backend
         self.holds = CompactionHolds(
             SimpleNamespace(state=state, config=Config(), log=scene.log, clock=float)
         )
@@ -125,6 +126,19 @@ async def test_unread_response_ends_sooner_in_a_fuller_database(tmp_path, quota_
         (line,) = scene.log.find(LINE)
         address = "{}:{}".format(*peer.writer.get_extra_info("sockname"))
         assert (line["remote-addr"], line["method"]) == (address, RANGE)
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+@run_async
+async def test_unread_response_ends_before_fast_writes_reach_the_quota(tmp_path, is_read):
+    async with large_store(tmp_path, quota_share=0.3) as (scene, compacting):
+        peer, stream_id = await start_response(scene, RANGE, ALL)
+        compacting.compact()
+        while compacting.backend.live_bytes < 90 and compacting.waits_after(1, tick_s=0.1):
+            compacting.backend.live_bytes += 4
+            if is_read:
+                await read_some(peer, stream_id)
+        assert (compacting.backend.live_bytes >= 90) == is_read
 
 
 @run_async
