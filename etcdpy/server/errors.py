@@ -70,7 +70,7 @@ class AppliedWithoutSpace(NoSpace):
         response: what the write has done. Its large ranges cannot be read.
     """
 
-    def __init__(self, response: Any) -> None:
+    def __init__(self, response: Any = None) -> None:
         super().__init__()
         self.response = response
 

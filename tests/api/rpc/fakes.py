@@ -15,9 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.call import Call
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import ShortTxn
+from etcdpy.server.account_log import FailureLog
 from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
@@ -269,6 +271,7 @@ class FakeMember:
     is_capable: bool = True
     is_damaged: bool = False
     guard: Guard = field(default_factory=Guard)
+    failure_log: FailureLog = field(default_factory=lambda: FailureLog(Logger.silent(), float))
     refusal: str = ""
     config: FakeConfig = field(default_factory=FakeConfig)
     has_free_space: bool = True

@@ -244,6 +244,7 @@ def request(**attributes: object) -> Any:
     """Return a request of a web page from `https://app.example` to a member on loopback."""
     headers = {"origin": "https://app.example"}
     defaults = {"remote": "127.0.0.1", "host": "127.0.0.1:2379", "is_secure": False, "headers": headers}
+    defaults["peer"] = "127.0.0.1:50000"
     return SimpleNamespace(**defaults | attributes)
 
 

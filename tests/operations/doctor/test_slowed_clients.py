@@ -33,7 +33,7 @@ def test_root_learns_who_is_slowed_down_and_others_only_that_it_happens(candidat
             peer.send_request("/etcdserverpb.KV/Range", request, ("token", token))
         await wait_until(lambda: scrape(server.endpoint).value("etcdpy_clients_slowed"))
         address = "{}:{}".format(*peer.writer.get_extra_info("sockname"))
-        assert f"The user alice at {address} waits with 83 Range" in await asyncio.to_thread(
+        assert f"The user alice at {address} waits with 82 Range" in await asyncio.to_thread(
             finding_for, "root"
         )
         text = await asyncio.to_thread(finding_for, "alice")

@@ -45,7 +45,7 @@ def test_login_of_an_unknown_user_also_compares_a_password(backend: Backend) -> 
         clock=lambda: 0.0,
         is_stopped=False,
         confirm_read=lambda done: done(None),
-        log=SimpleNamespace(warn=lambda *_, **__: None),
+        failure_log=SimpleNamespace(failed_login=lambda *_: None),
     )
     worker, results = ImmediateWorker(), list[Result]()
     for name in ("root", "nobody"):
@@ -73,7 +73,7 @@ def test_only_a_change_of_the_password_repeats_a_login(backend, change, argument
         is_stopped=False,
         confirm_read=lambda done: done(None),
         propose=lambda kind, data, done: proposed.append(done),
-        log=SimpleNamespace(warn=lambda *_, **__: None),
+        failure_log=SimpleNamespace(failed_login=lambda *_: None),
     )
     worker, results = ImmediateWorker(), []
     Logins(member, worker, 1).authenticate(pb.AuthenticateRequest(name="ann", password="pw"), results.append)
