@@ -109,7 +109,7 @@ class Console:
             response = await self._call(request, call, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
             status = to_rpc_error(self._member.guard.explain(error))
-            call.fail(status)
+            call.fail(RpcError(status.code, status.message))  # without the traceback, which refers to it
             return rpc_error_response(status)
         else:
             call.finish()

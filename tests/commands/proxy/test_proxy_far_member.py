@@ -39,8 +39,10 @@ def test_watches_with_progress_requests(far):
     assert stream.wait(lambda: stream.responses[-1].header.revision == revision, WAIT_S)
     for number in range(ITEMS):
         stream.cancel_watch(number)
+    # The answer to the last progress requests may follow.
     assert stream.wait(
-        lambda: stream.responses[-1].canceled and stream.responses[-1].watch_id == number, WAIT_S
+        lambda: next((one.watch_id for one in reversed(stream.responses) if one.canceled), 0) == number,
+        WAIT_S,
     )
     assert [one.watch_id for one in stream.responses if one.canceled] == list(range(ITEMS))
 

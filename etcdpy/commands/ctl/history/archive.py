@@ -19,8 +19,7 @@ from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
-from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.state.mvcc.records import PUT
+from etcdpy.proto import kv_pb2
 
 if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
@@ -165,8 +164,8 @@ class _Search:
     def _collect(self, changes: NewestChanges, event: Event, author: Author) -> None:
         if author.time_ns < self._since_ns:
             return
-        if event.type == PUT:
-            value = KeyValue.FromString(event.kv).value if self._options.is_set("values") else None
+        if event.type == kv_pb2.Event.PUT:
+            value = kv_pb2.KeyValue.FromString(event.kv).value if self._options.is_set("values") else None
             changes.add_put(event.mod_revision, event.key, value, author)
         else:
             changes.add_deletion(event.mod_revision, event.key, author)
