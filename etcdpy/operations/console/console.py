@@ -108,8 +108,9 @@ class Console:
         try:
             response = await self._call(request, call, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
-            status = to_rpc_error(self._member.guard.explain(error))
-            call.fail(RpcError(status.code, status.message))  # without the traceback, which refers to it
+            # A copy without the traceback, which refers to the call and to this frame.
+            status = RpcError(*to_rpc_error(self._member.guard.explain(error)).args)
+            call.fail(status)
             return rpc_error_response(status)
         else:
             call.finish()

@@ -19,7 +19,7 @@ from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
-from etcdpy.proto import kv_pb2
+from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
@@ -164,8 +164,8 @@ class _Search:
     def _collect(self, changes: NewestChanges, event: Event, author: Author) -> None:
         if author.time_ns < self._since_ns:
             return
-        if event.type == kv_pb2.Event.PUT:
-            value = kv_pb2.KeyValue.FromString(event.kv).value if self._options.is_set("values") else None
+        if event.type is type(event.type).PUT:  # importing the enum would require Unix
+            value = KeyValue.FromString(event.kv).value if self._options.is_set("values") else None
             changes.add_put(event.mod_revision, event.key, value, author)
         else:
             changes.add_deletion(event.mod_revision, event.key, author)
