@@ -91,7 +91,7 @@ def test_requests_that_timed_out_during_a_pause_may_arrive_with_their_resets() -
 def test_frames_may_follow_any_number_of_resets(late: Callable[[int], bytes]) -> None:
     """Netty's RST_STREAM overtakes its DATA. The engine has forgotten the first of these streams."""
     client = Client(Limits(connection_window_bytes=65_535))
-    stream_ids = range(3, 6 * StreamHistory.GENERATION_SIZE, 2)
+    stream_ids = range(3, 6 * StreamHistory().GENERATION_SIZE, 2)
     client.send(request(1), *(request(stream_id) + reset(stream_id) for stream_id in stream_ids))
     client.take_events()
     answers = [one for i in stream_ids for one in client.send(late(i), late(i))]

@@ -1,5 +1,6 @@
 """What `doctor` finds in clusters of etcdpy and of etcd in which one thing is wrong."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -471,7 +472,10 @@ def with_small_volume(stage, size, cluster_class=StagedCluster):
 
     def leave_free(left):
         with (inside / f"filler{left}").open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(inside).free - left)
+            for _ in range(100):  # the member may write between these two calls
+                with contextlib.suppress(OSError):
+                    return os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(inside).free - left)
+        pytest.fail("the volume cannot be filled")
 
     return cluster, leave_free
 
