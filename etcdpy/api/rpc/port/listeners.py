@@ -43,8 +43,9 @@ GRPC_OVERHEAD_BYTES = 512 * 1024
 # The listen backlog. This is Linux's default limit, which Go also uses. If the backlog overflows, a client
 # waits a second or more before each retry.
 BACKLOG = 4096
-# The most unsent bytes in the kernel, where a small response cannot overtake them. The default is megabytes.
-UNSENT_BYTES_MAX = 256 * 1024
+# The most unsent bytes in the kernel, where a small response cannot overtake them. Linux allows 4 MiB.
+# With 256 KiB, a flood of lists delays other clients several times as long.
+UNSENT_BYTES_MAX = 1024 * 1024
 # The streams of one connection if --max-concurrent-streams is unlimited. A few steps, such as closing the
 # connection, visit them all.
 STREAMS_MAX_DEFAULT = 200_000
