@@ -1,4 +1,4 @@
-"""Decides which audit lines are written: by the level, the filters, and the room in the queue."""
+"""Filters audit events by level, user and prefix, and queues their lines unless the queue is full."""
 
 from __future__ import annotations
 

@@ -134,7 +134,7 @@ class Call(ABC):
 
     @property
     def speaks_grpc(self) -> bool:
-        """Whether the client gets the bytes of the messages as they are."""
+        """Whether the client receives protobuf messages, rather than their conversion to JSON."""
         return True
 
     def memory_of_long_reply(self, size: int) -> int:

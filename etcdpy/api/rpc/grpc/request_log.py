@@ -39,7 +39,7 @@ _SHOWN: Final[dict[str, tuple[type[Message], type[Message]]]] = {
 
 
 def log_requests(router: Router, config: Config, log: Logger) -> None:
-    """Enable the line if it is asked for. It is off by default, because every RPC must be timed."""
+    """Log slow RPCs if a threshold is set, and all RPCs at `debug`. Otherwise no RPC pays for timing."""
     threshold_s = config.warning_unary_request_duration_s
     is_debug = log.is_enabled_for(Level.DEBUG)
     if (

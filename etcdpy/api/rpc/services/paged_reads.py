@@ -69,7 +69,7 @@ class PagedRead:
         on_read: called with True once everything has been read, or with False if the RPC ends earlier.
         may_wait: whether the read may wait for memory or for a fetch. False when responding to a committed
             write, because a compaction during the wait could discard the data for the response.
-        size: the expected size, or 0. Steps are scheduled by it, or by the work so far if that is more.
+        size: the expected size, or 0. Steps are scheduled by it, or by the bytes already read if larger.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class PagedRead:
         return (self._steps_done, pending) if pending else None
 
     def give_up(self) -> tuple[str, str, str]:
-        """End the RPC for a compaction. Return the client's address, its user and the method."""
+        """Fail the RPC because it delays a compaction. Return the client's address, user and method."""
         call = self._call
         user = self._client.shared.busiest_user([call])
         self._fail(Compacted("a response has delayed a compaction for too long"))
@@ -155,7 +155,7 @@ class PagedRead:
         self._client.add_step(self._member.work, partial(self._run, step), self._size)
 
     def _count_work(self, size: int, rows: int) -> None:
-        """Add a step's bytes and rows to the work so far, which corrects an estimate that was too low."""
+        """Count a step's bytes and rows, and raise the estimated size if they exceed it."""
         self._visited_bytes += size + rows * VISITED_ROW_BYTES
         self._size = max(self._size, self._visited_bytes)
 

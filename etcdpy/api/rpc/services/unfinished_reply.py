@@ -32,7 +32,7 @@ def fail_long_reply(call: Call, rest: Sequence[bytes | int], error: RpcError) ->
     """Fail a call after `start_long_reply`.
 
     Args:
-        rest: the unsent parts of the message. A number stands for so many bytes of key-values.
+        rest: the unsent parts of the message. A number is the size in bytes of unsent key-values.
     """
     if call.speaks_grpc and "grpc-go/" in call.metadata.get("user-agent", ""):
         _Filler(call, rest, error).send()
