@@ -84,9 +84,12 @@ async def test_a_compaction_waits_for_a_read_for_a_limited_time(server: Server, 
     assert all(b"old" in kv for kv in kvs)
     quick.close()
     assert store.compactor.is_pending
-    compactions, now = server._runtime.background.compactions, server.member.clock()
+    # No await until the hold has ended: the member's own tick would take the invented time back.
+    holds, now = server._runtime.background.compactions._holds, server.member.clock()
+    assert holds.must_wait()
     for second in range(1, int(HOLD_S_MAX) + 2):
-        compactions.tick(now + second)
+        holds.tick(now + second)
+    assert not holds.must_wait()
     await wait_until(lambda: not store.compactor.is_pending)
     with pytest.raises(Compacted):
         slow.read()
