@@ -366,8 +366,33 @@ def test_key_is_created_and_deleted(console: Page, etcd_client: Client) -> None:
     assert etcd_client.get(b"new/\x01key").value == b"created"
     console.get_by_role("region", name="Selected key").get_by_role("button", name="Delete").click()
     console.get_by_role("dialog").get_by_role("button", name="Delete").click()
-    expect(console.get_by_text("There are no such keys.")).to_be_visible()
+    expect(console.get_by_text("The store is empty.")).to_be_visible()
     assert not etcd_client.get(b"new/\x01key").kvs
+
+
+def test_empty_store_says_how_to_add_a_key(console: Page) -> None:
+    expect(console.get_by_text("switch on Edit and choose New key, or run etcdpyctl put")).to_be_visible()
+    console.get_by_label("Prefix").fill("/app/")
+    console.get_by_role("button", name="Show").click()
+    expect(console.get_by_text("There are no such keys.")).to_be_visible()
+
+
+def test_new_key_gets_a_lease_with_its_ttl(console: Page, etcd_client: Client) -> None:
+    start_editing(console)
+    console.get_by_role("button", name="New key").click()
+    console.get_by_label("Key", exact=True).fill("flag")
+    console.get_by_role("dialog").get_by_label("Value").fill("ours")
+    console.get_by_label("TTL in seconds").fill("600")
+    console.get_by_role("button", name="Review").click()
+    expect(console.get_by_text("The key will be deleted after 600 seconds.")).to_be_visible()
+    etcd_client.put("flag", "theirs")
+    console.get_by_role("button", name="Save").click()
+    expect(console.get_by_text("The key has changed meanwhile.")).to_be_visible()
+    assert not etcd_client.leases()
+    console.get_by_role("button", name="Save").click()
+    expect(value(console)).to_have_text("ours")
+    (saved,) = etcd_client.get("flag").kvs
+    assert etcd_client.time_to_live(saved.lease).granted_ttl == 600
 
 
 def test_directory_is_deleted_after_typing_its_name(console: Page, etcd_client: Client) -> None:
@@ -407,7 +432,7 @@ def test_keyboard_alone_is_enough(console: Page, etcd_client: Client) -> None:
 
 
 def test_keyboard_skips_the_header(console: Page) -> None:
-    expect(console.get_by_text("There are no such keys.")).to_be_visible()
+    expect(console.get_by_text("The store is empty.")).to_be_visible()
     address = console.url
     for key in ("Tab", "Enter", "Tab"):
         console.keyboard.press(key)
@@ -416,7 +441,7 @@ def test_keyboard_skips_the_header(console: Page) -> None:
 
 
 def test_enter_selects_nothing_in_an_empty_list(console: Page) -> None:
-    expect(console.get_by_text("There are no such keys.")).to_be_visible()
+    expect(console.get_by_text("The store is empty.")).to_be_visible()
     console.get_by_role("tree").press("Enter")
     expect(console.get_by_text("Select a key")).to_be_visible()
 

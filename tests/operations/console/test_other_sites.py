@@ -73,7 +73,7 @@ def test_a_rebound_name_works_only_if_allowed(
     url = f"http://other.example:{etcd.port}"
     page.goto(url)
     expect(
-        page.get_by_text("There are no such keys." if is_allowed else "may not use this server")
+        page.get_by_text("The store is empty." if is_allowed else "may not use this server")
     ).to_be_visible()
     page.evaluate(PUT_KEY, url)
     assert bool(etcd_client.get("k").kvs) is is_allowed

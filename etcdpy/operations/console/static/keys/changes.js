@@ -9,6 +9,9 @@ import {jsonFault} from "./formats.js";
 import {restoreLineEnds} from "./line_ends.js";
 import {readRange} from "./reads.js";
 
+// etcd's limit.
+const TTL_S_MAX = 9_000_000_000;
+
 /** Return the KeyValue of a key, with a byte string as value, or null. */
 export async function readKey(key, revision, signal) {
   const {kvs = []} = await readRange({key: encodeBytes(key), revision: revision || "0"}, signal);
@@ -48,13 +51,14 @@ export async function createKey(prefix) {
     content: [
       field("Key", {name: "key", value: keyLabel(prefix), required: true, autocomplete: "off", spellcheck: "false"}),
       labelled("Value", area),
+      field("TTL in seconds", {name: "ttl", type: "number", min: "1", max: TTL_S_MAX, placeholder: "never expires"}),
     ],
-    submit: (fields) => ({key: fromLabel(fields.key), value: fromText(area.value)}),
+    submit: (fields) => ({key: fromLabel(fields.key), value: fromText(area.value), ttl: Number(fields.ttl)}),
   });
 }
 
 /**
- * Show a dialog whose result is `{key, value}`, then the review. Returns the saved key, or null.
+ * Show a dialog whose result is `{key, value, ttl}`, then the review. Returns the saved key, or null.
  *
  * Cancelling the review leads back to the dialog, whose fields still have what was typed.
  */
@@ -64,7 +68,7 @@ async function editAndSave(current, editor) {
     if (edited === undefined) {
       return null;
     }
-    if (await saveValue(edited.key, current, edited.value)) {
+    if (await saveValue(edited.key, current, edited.value, edited.ttl)) {
       return edited.key;
     }
   }
@@ -74,9 +78,9 @@ async function editAndSave(current, editor) {
  * Show the difference and save a value when the user confirms. Returns whether it was saved.
  *
  * `current` is the KeyValue that the user last saw, or null. If the key has changed in the meantime, nothing is
- * written, and the diff against its new value is shown.
+ * written, and the diff against its new value is shown. With `ttl`, the key gets a new lease of that many seconds.
  */
-export async function saveValue(key, current, value) {
+export async function saveValue(key, current, value, ttl = 0) {
   let hasChanged = false;
   for (;;) {
     const fault = jsonFault(key, current?.value ?? "", value);
@@ -86,9 +90,10 @@ export async function saveValue(key, current, value) {
         hasChanged && element("p", {class: "error", role: "alert"}, "The key has changed meanwhile. Nothing was saved."),
         fault && element("p", {class: "notice", role: "alert"}, `The new value is not valid JSON: ${fault}`),
         comparison(current?.value ?? null, value, [current ? `Revision ${current.mod_revision}` : "No key", "New value"]),
+        ttl > 0 && element("p", {}, `The key will be deleted after ${counted(ttl, "second")}.`),
       ],
       submitLabel: "Save",
-      submit: () => put(key, current, value),
+      submit: () => (ttl ? putWithLease(key, current, value, ttl) : put(key, current, value)),
       isWide: true,
     });
     if (saved === undefined || saved.succeeded) {
@@ -104,6 +109,17 @@ async function put(key, current, value) {
   const encoded = encodeBytes(key);
   const change = {key: encoded, value: encodeBytes(value), ignore_lease: current !== null};
   return transaction(encoded, current, {request_put: change});
+}
+
+/** Put a key with a new lease. After an error the key may exist, so the lease is left to expire. */
+async function putWithLease(key, current, value, ttl) {
+  const encoded = encodeBytes(key);
+  const {ID: lease} = await call("lease/grant", {TTL: String(ttl)});
+  const saved = await transaction(encoded, current, {request_put: {key: encoded, value: encodeBytes(value), lease}});
+  if (!saved.succeeded) {
+    await call("lease/revoke", {ID: lease});
+  }
+  return saved;
 }
 
 function transaction(key, current, change) {

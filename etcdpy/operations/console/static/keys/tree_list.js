@@ -63,7 +63,7 @@ export class TreeList {
         this.#refresh();
       }
       if (await this.tree.loadCounts([root, ...directories])) {
-        this.summary.textContent = root.count ? counted(root.count, "key") : "There are no such keys.";
+        replaceChildren(this.summary, root.count ? counted(root.count, "key") : this.#emptyText());
         this.list.refresh();
       }
     } catch (error) {
@@ -71,6 +71,17 @@ export class TreeList {
         this.#showError(error);
       }
     }
+  }
+
+  #emptyText() {
+    if (this.tree.root.prefix || this.tree.revision) {
+      return "There are no such keys.";
+    }
+    return [
+      "The store is empty. To add the first key, switch on Edit and choose New key, or run ",
+      element("code", {}, "etcdpyctl put greeting hello"),
+      ".",
+    ];
   }
 
   #showError(error) {

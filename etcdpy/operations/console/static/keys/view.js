@@ -4,6 +4,7 @@ import {fromLabel, keyLabel} from "../bytes.js";
 import {button, element, field, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
 import {createKey, deletePrefix} from "./changes.js";
+import {downloadPrefix} from "./dump.js";
 import {showKey} from "./key.js";
 import {localNotice} from "./reads.js";
 import {ResultList} from "./results.js";
@@ -110,6 +111,7 @@ function filterForm(shown, reload) {
     shown.revision
       ? button("Back to the current state", () => reload({revision: ""}))
       : element("a", {class: "button", href: link("watch", {prefix: shown.prefix})}, "Watch these keys"),
+    !shown.search && button("Download as JSON", () => downloadPrefix(shown.prefix ?? "", shown.revision || undefined)),
   );
 }
 
