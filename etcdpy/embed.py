@@ -44,7 +44,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import save_address_space
 from etcdpy.foundation.metrics.process import process_families
-from etcdpy.operations.console.console import Console
+from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server import backup_settings, force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
@@ -76,7 +76,7 @@ from etcdpy.storage.backend import BackendCorrupt, BackendError, BackendFull, ex
 from etcdpy.storage.wal import WalError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterator
 
     from etcdpy.api.peer.tls import PeerTls
     from etcdpy.api.rpc.port.listeners import Listeners
@@ -212,8 +212,7 @@ class Server:
         if self._statistics is not None:
             observer = None if self._audit is None else self._audit.v2
             routes |= V2Api(self.api, self._statistics, observer).routes()
-        if self._console is not None:
-            routes |= self._console.routes()
+        routes |= routes_when_off() if self._console is None else self._console.routes()
         return routes
 
     async def serve(self) -> None:
@@ -547,8 +546,14 @@ async def member(config: Config | None = None) -> AsyncIterator[Server]:
             await server.stop()
 
 
-def run(config: Config, log: Logger, root_password: str = "") -> int:
-    """Run a member until a signal stops it, and return the exit status of the command."""
+def run(
+    config: Config, log: Logger, root_password: str = "", on_ready: Callable[[Server], None] | None = None
+) -> int:
+    """Run a member until a signal stops it, and return the exit status of the command.
+
+    Args:
+        on_ready: called when the member has begun to serve clients.
+    """
     process.raise_descriptor_limit()
     save_address_space()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
@@ -559,7 +564,7 @@ def run(config: Config, log: Logger, root_password: str = "") -> int:
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     gc.enable()
-    result = process.run(_run(config, log, root_password))
+    result = process.run(_run(config, log, root_password, on_ready))
     return process.end_by(result) if isinstance(result, signal.Signals) else result
 
 
@@ -574,7 +579,9 @@ def _may_be_damage(error: Exception) -> bool:
     return not isinstance(error, PermanentlyRemoved | UnreadableEntry | WalError | OSError | MemoryError)
 
 
-async def _run(config: Config, log: Logger, root_password: str) -> signal.Signals | int:
+async def _run(
+    config: Config, log: Logger, root_password: str, on_ready: Callable[[Server], None] | None
+) -> signal.Signals | int:
     loop = asyncio.get_running_loop()
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
@@ -605,6 +612,8 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     faults.member = server.member
     if not server.failed.done():
         process.notify_init(log)
+        if on_ready is not None:
+            on_ready(server)
     await _first(signalled, server.failed)
     if server.failed.done():
         faults.exit_if_out_of_memory()

@@ -91,12 +91,14 @@ def run_command(arguments: list[str], root_password: str) -> int:
         return reject_settings(log, arguments, messages, error)
     log_start(log, arguments, messages)
     for message, fields in config_rules.find_warnings(config):
-        log.warn(message, **fields)
+        write = log.info if config_rules.is_harmless(message, config) else log.warn
+        write(message, **fields)
     gc.disable()  # GC slows imports by 10 % and frees nothing; `embed.run` re-enables it
     silence_grpc()
     from etcdpy import embed
+    from etcdpy.commands import greeting
 
-    return embed.run(config, log, root_password)
+    return embed.run(config, log, root_password, greeting.greet if greeting.is_wanted(config) else None)
 
 
 def run_proxy(name: str, arguments: Sequence[str]) -> int:

@@ -8,6 +8,7 @@ from itertools import groupby
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
+from etcdpy.foundation.compilation import is_compiled
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
 USAGE = """Usage:
@@ -66,7 +67,7 @@ def build_info() -> dict[str, str]:
 
 
 def version_text() -> str:
-    """Return the output of `--version`. The format matches etcd's, because scripts parse it."""
+    """Return the output of `--version`. The first four lines are like etcd's, because scripts parse them."""
     info = build_info()
     return "\n".join(
         [
@@ -74,5 +75,6 @@ def version_text() -> str:
             f"Git SHA: {info['git-sha']}",
             f"Go Version: {info['go-version']}",
             f"Go OS/Arch: {info['go-os']}/{info['go-arch']}",
+            f"Build: {'compiled' if is_compiled() else 'pure Python'}",
         ]
     )

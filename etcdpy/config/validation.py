@@ -29,6 +29,18 @@ REQUEST_RECOMMENDED_BYTES = 10 * 1024**2
 TLS_VERSIONS = ("TLS1.2", "TLS1.3")
 SINGLE_PORT = "Running http and grpc server on single port. This is not recommended for production."
 SIMPLE_TOKEN = "simple token is not cryptographically signed"
+DEFAULT_NAME = (
+    "it isn't recommended to use default name, please set a value for --name. "
+    "Note that etcd might run into issue when multiple members have the same default name"
+)
+DEFAULT_DATA_DIR = "'data-dir' was empty; using default"
+# The warnings about defaults, with the flag of each.
+_DEFAULT_FLAGS = {
+    SINGLE_PORT: "listen-client-http-urls",
+    SIMPLE_TOKEN: "auth-token",
+    DEFAULT_NAME: "name",
+    DEFAULT_DATA_DIR: "data-dir",
+}
 # etcd warnings that almost every member logs.
 ROUTINE = (SINGLE_PORT, SIMPLE_TOKEN)
 NEEDS_TRACING = "--enable-distributed-tracing requires OpenTelemetry: pip install 'etcdpy-server[tracing]'"
@@ -118,13 +130,9 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
     if not config.listen_client_http_urls:
         found.append((SINGLE_PORT, {}))
     if config.name == NAME_DEFAULT:
-        message = (
-            "it isn't recommended to use default name, please set a value for --name. "
-            "Note that etcd might run into issue when multiple members have the same default name"
-        )
-        found.append((message, {"name": config.name}))
+        found.append((DEFAULT_NAME, {"name": config.name}))
     if "data-dir" not in config.explicit:
-        found.append(("'data-dir' was empty; using default", {"data-dir": str(config.data_dir)}))
+        found.append((DEFAULT_DATA_DIR, {"data-dir": str(config.data_dir)}))
     if config.enable_v2:
         found.append(("writes to /v2/keys stop members of etcd 3.6 and later in this cluster", {}))
     if config.max_request_bytes > REQUEST_RECOMMENDED_BYTES:
@@ -152,6 +160,13 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
     if config.unsafe_no_fsync:
         found.append(("fsync is disabled; a crash of this machine causes data loss", {}))
     return found
+
+
+def is_harmless(warning: str, config: Config) -> bool:
+    """Return whether a warning is about an untouched default of a member that only this machine reaches."""
+    flag = _DEFAULT_FLAGS.get(warning)
+    urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_peer_urls)
+    return flag is not None and not config.is_set(flag) and all(url.is_local for url in urls)
 
 
 def _check_urls(config: Config) -> None:

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import os
 import sys
-from importlib.machinery import SOURCE_SUFFIXES, ExtensionFileLoader, FileFinder, SourceFileLoader
-from importlib.util import find_spec
+from importlib.machinery import SOURCE_SUFFIXES, ExtensionFileLoader, FileFinder, PathFinder, SourceFileLoader
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from _typeshed.importlib import PathEntryFinderProtocol
 
 PURE = "ETCDPY_PURE"
+_PACKAGE = os.path.dirname(os.path.dirname(__file__))
 
 
 def wants_sources() -> bool:
@@ -40,7 +40,8 @@ def prefer_sources(package: str) -> None:
 
 def is_compiled() -> bool:
     """Return whether this process runs the compiled modules."""
-    spec = find_spec("etcdpy.net.http2.engine")
+    # This imports no package, so that `--version` stays fast.
+    spec = PathFinder.find_spec("engine", [os.path.join(_PACKAGE, "net", "http2")])
     assert spec is not None, "the HTTP/2 engine is missing"
     # Checking for SourceFileLoader would fail under pytest, which uses its own loader for sources.
     return isinstance(spec.loader, ExtensionFileLoader)

@@ -14,7 +14,7 @@ from etcdpy.api.rpc.http.gateway import metadata_of, rpc_error_response
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.net.http1.messages import Response
-from etcdpy.net.http1.responses import JSON, method_not_allowed, not_found, redirect
+from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
 from etcdpy.operations.console.findings import Findings
 from etcdpy.operations.console.member_calls import MemberCalls
@@ -38,6 +38,11 @@ PREFIX: Final = "/console/"
 BODY_BYTES_MAX = 1 << 20
 VERSIONS_PER_PAGE = 50
 _MEMBERS: Final = "members/"
+_HOW_TO_ENABLE: Final = """The web console is off.
+
+To turn it on, start the member with --enable-console, or set ETCD_ENABLE_CONSOLE=true.
+With Docker Compose, add that line to the file .env and run `sh deploy/compose/update.sh`.
+The console needs the JSON gateway, which is on unless --enable-grpc-gateway=false is set."""
 # A sentinel that is larger than any revision.
 _NO_REVISION: Final = (1 << 63) - 1
 
@@ -83,15 +88,14 @@ class Console:
 
     async def _redirect_browser(self, request: Request) -> Response:
         """Redirect browsers from `/` to the console."""
-        is_browser = request.method == "GET" and "text/html" in request.headers.get("accept", "")
-        if is_browser and self._serves(request):
+        if _is_browser(request) and self._serves(request):
             return redirect(request, PREFIX)
-        return not_found()
+        return await _say_how_to_enable(request)
 
     async def _handle(self, request: Request) -> Response:
         """Serve a static file for GET, or run an API call for POST."""
         if not self._serves(request):
-            return not_found()
+            return await _say_how_to_enable(request)
         # Drop the CORS headers: --cors applies to the JSON gateway, not to the console.
         request.extra_headers = {}
         name = request.path.removeprefix(PREFIX)
@@ -195,6 +199,22 @@ class Console:
             ],
             "next": str(versions[-1][0]) if len(versions) == VERSIONS_PER_PAGE else "0",
         }
+
+
+def routes_when_off() -> dict[str, Handler]:
+    """Return the HTTP endpoints that stand in for a console that is turned off."""
+    return {PREFIX: _say_how_to_enable, "/": _say_how_to_enable}
+
+
+async def _say_how_to_enable(request: Request) -> Response:
+    """Explain the 404 to those who look for the console. Other requests for `/` get etcd's response."""
+    if request.path == "/" and not _is_browser(request):
+        return not_found()
+    return error_response(404, _HOW_TO_ENABLE)
+
+
+def _is_browser(request: Request) -> bool:
+    return request.method == "GET" and "text/html" in request.headers.get("accept", "")
 
 
 def _parse_versions_request(body: bytes) -> tuple[bytes, int]:

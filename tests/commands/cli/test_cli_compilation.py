@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import ast
+import itertools
 import os
 import subprocess
 import sys
 import tomllib
 from pathlib import Path
-
-import pytest
 
 import etcdpy
 from etcdpy.foundation.compilation import is_compiled
@@ -43,16 +42,22 @@ def test_compiled_modules_are_used_otherwise() -> None:
     assert (suffix == ".py") is not has_compiled_modules()
 
 
+def test_version_names_the_build() -> None:
+    for pure, is_pure in (("1", True), ("0", not has_compiled_modules())):
+        command = [sys.executable, "-m", "etcdpy", "--version"]
+        printed = subprocess.check_output(command, env=os.environ | {"ETCDPY_PURE": pure}, cwd="/", text=True)
+        assert printed.splitlines()[4] == ("Build: pure Python" if is_pure else "Build: compiled")
+
+
 def test_compilation_of_this_process_follows_the_environment() -> None:
     assert is_compiled() is (has_compiled_modules() and os.environ.get("ETCDPY_PURE") == "0")
 
 
-@pytest.mark.parametrize("pattern", COMPILED)
-def test_compiled_modules_exist_and_do_not_log(pattern: str) -> None:
+def test_compiled_modules_exist_and_do_not_log() -> None:
     """Compiled code has no frame, so a log line would contain the wrong caller."""
-    paths = list((ROOT / "etcdpy").glob(pattern))
-    assert paths
-    for path in paths:
+    found = {pattern: list((ROOT / "etcdpy").glob(pattern)) for pattern in COMPILED}
+    assert [pattern for pattern, paths in found.items() if not paths] == []
+    for path in itertools.chain(*found.values()):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and node.attr in LEVELS:
                 assert not is_logger(node.value), f"{path} logs in line {node.lineno}"

@@ -34,7 +34,8 @@ def test_version_has_the_form_of_etcd(capfd: pytest.CaptureFixture[str]) -> None
     assert cli.main(["--version"]) == 0
     lines = capfd.readouterr().out.splitlines()
     assert lines[0] == f"etcd Version: {ETCD_VERSION}"
-    assert [line.split(":")[0] for line in lines] == ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch"]
+    names = [line.split(":")[0] for line in lines]
+    assert names == ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch", "Build"]
 
 
 def test_help_lists_every_flag(capfd: pytest.CaptureFixture[str]) -> None:

@@ -207,7 +207,10 @@ def test_the_console_needs_the_gateway() -> None:
 @pytest.mark.etcd("--enable-console=false")
 def test_without_console(etcd: Etcd) -> None:
     for path in ("/", "/console/", "/console/main.js"):
-        assert send(etcd, "GET", path, Accept="text/html").status == 404
+        page = send(etcd, "GET", path, Accept="text/html")
+        assert page.status == 404
+        assert b"--enable-console" in page.body
+    assert send(etcd, "GET", "/").body == b"404 page not found\n"
 
 
 # Web pages of other sites.
