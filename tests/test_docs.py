@@ -6,8 +6,7 @@ import ast
 import re
 from functools import cache
 from pathlib import Path
-
-import pytest
+from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 FOLDERS = ("", "docs/", "docs/*/", "deploy/", "deploy/*/", "benchmarks/", "tests/", "etcdpy/")
@@ -17,25 +16,27 @@ FUNCTION_LINK = re.compile(r"\[`([\w.]+)`\]\(((?:\.\./)*etcdpy/[\w/]+\.py)\)")
 PAGE_LINK = re.compile(r"\]\(([\w./-]+\.md)(?:#([\w-]+))?\)")
 
 
-@pytest.mark.parametrize("page", PAGES, ids=str)
-def test_named_paths_exist(page: Path) -> None:
-    named = set(PATH.findall((ROOT / page).read_text()))
-    assert [name for name in sorted(named) if not list(ROOT.glob(name.rstrip("./")))] == []
+def matches(pattern: re.Pattern[str]) -> list[tuple[Path, Any]]:
+    """Return each match in any page, with that page."""
+    found = [(page, match) for page in PAGES for match in pattern.findall((ROOT / page).read_text())]
+    assert found
+    return found
 
 
-@pytest.mark.parametrize("page", PAGES, ids=str)
-def test_linked_functions_exist(page: Path) -> None:
-    folder = (ROOT / page).parent
-    links = FUNCTION_LINK.findall((ROOT / page).read_text())
-    assert [(name, file) for name, file in links if name not in definitions((folder / file).resolve())] == []
+def test_named_paths_exist() -> None:
+    assert [(page, name) for page, name in matches(PATH) if not list(ROOT.glob(name.rstrip("./")))] == []
 
 
-@pytest.mark.parametrize("page", PAGES, ids=str)
-def test_linked_pages_exist(page: Path) -> None:
-    folder = (ROOT / page).parent
-    for target, anchor in PAGE_LINK.findall((ROOT / page).read_text()):
-        text = (folder / target).read_text()
-        assert not anchor or anchor in anchors(text), f"{target}#{anchor}"
+def test_linked_functions_exist() -> None:
+    for page, (name, file) in matches(FUNCTION_LINK):
+        assert name in definitions((ROOT / page.parent / file).resolve()), f"{page}: {name} in {file}"
+
+
+def test_linked_pages_exist() -> None:
+    for page, (target, anchor) in matches(PAGE_LINK):
+        path = ROOT / page.parent / target
+        assert path.exists(), f"{page}: {target}"
+        assert not anchor or anchor in anchors(path.read_text()), f"{page}: {target}#{anchor}"
 
 
 def test_index_lists_every_page() -> None:

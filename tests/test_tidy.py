@@ -13,8 +13,6 @@ import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard
 
-import pytest
-
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -112,15 +110,10 @@ def is_missing(module: str) -> bool:
     return module.startswith(FOLDERS) and not path.is_dir() and not path.with_suffix(".py").exists()
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=str)
-def test_file_is_tidy(path: Path) -> None:
-    found = {f"{path}: {complaint}" for complaint in complaints(path, (ROOT / path).read_text())}
-    assert found <= EXCEPTIONS, sorted(found - EXCEPTIONS)
-
-
-def test_exceptions_only_shrink() -> None:
-    excepted = [path for path in SOURCES if any(entry.startswith(f"{path}: ") for entry in EXCEPTIONS)]
-    found = {f"{path}: {one}" for path in excepted for one in complaints(path, (ROOT / path).read_text())}
+def test_files_are_tidy() -> None:
+    assert len(SOURCES) > 1000
+    found = {f"{path}: {one}" for path in SOURCES for one in complaints(path, (ROOT / path).read_text())}
+    assert found <= EXCEPTIONS, "\n".join(sorted(found - EXCEPTIONS))
     assert found >= EXCEPTIONS, f"no longer needed: {sorted(EXCEPTIONS - found)}"
 
 
@@ -188,7 +181,7 @@ def test_constants_of_compiled_modules_are_final() -> None:
     assert not found
 
 
-@pytest.mark.parametrize("path", [path for path in SOURCES if path.parts[0] == "benchmarks"], ids=str)
-def test_benchmark_can_be_imported(path: Path) -> None:
+def test_benchmarks_can_be_imported() -> None:
     """CI runs no benchmarks, so a moved class would only be noticed by the next person who needs them."""
-    importlib.import_module(".".join(path.with_suffix("").parts))
+    names = [".".join(path.with_suffix("").parts) for path in SOURCES if path.parts[0] == "benchmarks"]
+    assert [importlib.import_module(name) for name in names]
