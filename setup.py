@@ -9,7 +9,9 @@ fails. Editable installs are never compiled. In a working tree, `ETCDPY_PURE=0 p
 
 from __future__ import annotations
 
+import gc
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -23,17 +25,24 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from setuptools import Command, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.errors import CompileError
 
 if TYPE_CHECKING:
     from setuptools import Extension
 
 ROOT = Path(__file__).resolve().parent
 BUILD_DIRECTORY = "build/compiled"
+C_DIRECTORY = f"{BUILD_DIRECTORY}/c"
 COMMANDS = frozenset({"bdist_wheel", "build", "build_ext", "install"})
 PURE = os.environ.get("ETCDPY_PURE", "")
 MUST_COMPILE = PURE == "0"
 PROBE = "#include <Python.h>\nint main(void) { return Py_IsInitialized(); }\n"
 MYPY_FLAGS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent", "--no-error-summary")
+
+C_FLAGS = (
+    "-w",  # looking for warnings takes a sixth of the time
+    "-fvisibility=hidden",  # calls between the modules need no table
+)
 
 
 class ParallelBuild(build_ext):
@@ -44,15 +53,41 @@ class ParallelBuild(build_ext):
         self.parallel = os.cpu_count()
 
     def build_extensions(self) -> None:
+        library, *loaders = self.extensions
+        library_flags = self.precompile("library", library_header(), library)
+        loader_flags = self.precompile("loader", "#include <Python.h>\n", loaders[0])
+        flags = {source: library_flags for source in library.sources if Path(source).match("__native*")}
+        flags |= {source: loader_flags for loader in loaders for source in loader.sources}
         compile_all = self.compiler.compile
         with ThreadPoolExecutor(os.cpu_count()) as pool:
 
-            def compile_each(sources: list[str], *arguments: Any, **options: Any) -> list[str]:
-                lists = pool.map(lambda source: compile_all([source], *arguments, **options), sources)
-                return [path for paths in lists for path in paths]
+            def compile_each(sources: list[str], **options: Any) -> list[str]:
+                def compile_one(source: str) -> list[str]:
+                    return compile_all([source], extra_preargs=flags.get(source), **options)
+
+                return [path for paths in pool.map(compile_one, sources) for path in paths]
 
             self.compiler.compile = compile_each  # type: ignore[method-assign]
             super().build_extensions()
+
+    def precompile(self, name: str, text: str, extension: Extension) -> list[str]:
+        """Precompile a header, which saves a fifth of the time. Return the flags that use it."""
+        header = Path(C_DIRECTORY, f"{name}.h")
+        source = header.with_suffix(".c")  # setuptools compiles no file named .h
+        for path in (header, source):
+            path.write_text(text)
+        try:
+            (result,) = self.compiler.compile(
+                [str(source)],
+                output_dir=self.build_temp,
+                include_dirs=extension.include_dirs,
+                extra_preargs=["-x", "c-header"],
+                extra_postargs=extension.extra_compile_args,
+            )
+        except CompileError:
+            return []
+        shutil.move(result, f"{header}.gch")
+        return ["-include", str(header)]
 
 
 class CleanInplace(Command):
@@ -89,17 +124,22 @@ def is_building() -> bool:
     return not COMMANDS.isdisjoint(sys.argv)
 
 
+def library_header() -> str:
+    """Return what each generated file includes. Code that only runs at import is not worth optimizing."""
+    headers = ("__native_etcdpy.h", "__native_internal_etcdpy.h")
+    imports = re.findall(r"char \w+__top_level__\(void\)", Path(C_DIRECTORY, headers[1]).read_text())
+    lines = [f'#include "{header}"' for header in headers]
+    lines += [f'{function} __attribute__((optimize("O0")));' for function in imports]
+    return "\n".join(lines) + "\n"
+
+
 def compiled_modules() -> list[Extension]:
-    """Return one extension for each listed module, and the shared library with the code of all."""
+    """Return the shared library with the code of all listed modules, then an extension that loads each."""
     from mypyc.build import mypycify
 
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
-    paths = {
-        str(path.relative_to(ROOT))
-        for pattern in settings["compiled"]
-        for path in ROOT.glob(f"etcdpy/{pattern}")
-        if path.name != "__init__.py"
-    }
+    paths = find_modules(settings["compiled"]) - find_modules(settings["not-compiled"])
+    gc.disable()  # mypyc frees next to nothing
     shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)  # files of an earlier build must not be included
     extensions = mypycify(
         [*MYPY_FLAGS, f"--cache-dir={BUILD_DIRECTORY}/cache", *sorted(paths)],
@@ -107,11 +147,16 @@ def compiled_modules() -> list[Extension]:
         debug_level="0",
         multi_file=True,
         group_name="etcdpy",
-        target_dir=f"{BUILD_DIRECTORY}/c",
+        target_dir=C_DIRECTORY,
     )
     for extension in extensions:
-        extension.extra_compile_args.append("-w")  # looking for warnings takes a sixth of the time
+        extension.extra_compile_args = [*extension.extra_compile_args, *C_FLAGS]
     return extensions
+
+
+def find_modules(patterns: list[str]) -> set[str]:
+    paths = (path for pattern in patterns for path in ROOT.glob(f"etcdpy/{pattern}"))
+    return {str(path.relative_to(ROOT)) for path in paths if path.name != "__init__.py"}
 
 
 def build(extensions: list[Extension]) -> None:

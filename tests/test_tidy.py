@@ -130,8 +130,11 @@ def test_each_rule_can_fail() -> None:
 
 
 def compiled_files() -> list[Path]:
-    patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]["compiled"]
-    return sorted({path for pattern in patterns for path in (ROOT / "etcdpy").glob(pattern)})
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
+    found = {path for pattern in settings["compiled"] for path in (ROOT / "etcdpy").glob(pattern)}
+    left_out = {ROOT / "etcdpy" / name for name in settings["not-compiled"]}
+    assert left_out <= found
+    return sorted(found - left_out)
 
 
 def compiled_classes() -> dict[str, tuple[Path, list[str], bool]]:
