@@ -10,8 +10,8 @@ another program, or root. A test without the marker fails if it asks for such a 
 | `-m "not slow"`   | yes         | yes          |                    |
 | `-m slow`         |             |              | yes                |
 
-A run without `-m`, `-k` or a path, which is README's command, also leaves out the first group's
-`lengthy` files. `-m lengthy` runs only those.
+A run without `-m`, `-k` or a path, which is README's command, has only those tests of the first group that
+`tests/quick.txt` lists.
 
 Some tests have two sizes (`sized`): `-m slow` runs their full size, all other options a smaller one.
 """
@@ -36,6 +36,7 @@ from etcdpy.foundation.compilation import is_compiled
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
 
+TESTS = Path(__file__).resolve().parent.parent
 # A test that uses one of these fixtures, or has its name as a parameter, needs no marker of its own.
 EXTERNAL_FIXTURES = ("reference", "browser")
 # Every POSIX system has these programs.
@@ -92,6 +93,22 @@ def check_marker(program: str) -> None:
         )
 
 
+@functools.cache
+def quick_paths() -> list[Path]:
+    """Return the files and directories of README's command."""
+    lines = (TESTS / "quick.txt").read_text().splitlines()
+    return [TESTS / line for line in lines if line and not line.startswith("#")]
+
+
+def is_in_quick_run(path: Path) -> bool:
+    """Return whether README's command runs this file, or something in this directory."""
+    return any(path.is_relative_to(listed) or listed.is_relative_to(path) for listed in quick_paths())
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    return True if _is_quick_run(config) and not is_in_quick_run(collection_path.resolve()) else None
+
+
 def pytest_configure(config: pytest.Config) -> None:
     global _is_full_size, _is_short_run
     _is_full_size = re.search(r"(?<!not )\bslow\b", config.getoption("markexpr")) is not None
@@ -114,8 +131,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         _deselect(config, items, "slow")
         if "external" not in named:
             _deselect(config, items, "external")
-    if _is_quick_run(config):
-        _deselect(config, items, "lengthy")
     if is_compiled():
         _deselect(config, items, "patches")
 
@@ -145,9 +160,9 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     for (file, reason), count in sorted(skipped.items()):
         terminalreporter.write_line(f"Skipped in {file} ({count}): {reason}")
     if not config.getoption("markexpr"):
-        lengthy = "-m lengthy, " if _is_quick_run(config) else ""
+        rest = "the rest of `pytest tests`, " if _is_quick_run(config) else ""
         terminalreporter.write_line(
-            f"Not selected: {lengthy}-m external (tests that need other programs), -m slow"
+            f"Not selected: {rest}-m external (tests that need other programs), -m slow"
         )
 
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 # Further workers, by the value of `-m`. Tests of the first group wait for elections and leases about as long
 # as they compute, and those of the second group somewhat less.
-WAITING_WORKERS = {"": 2, "lengthy": 2, "external": 1}
+WAITING_WORKERS = {"": 2, "external": 1}
 # Tests in these directories compute and hardly wait. Those of `sim` take longest.
 COMPUTING = ("sim", "http2", "lease", "membership", "mvcc", "mvcc_watch", "raft", "server", "wal")
 # Most tests that wait for real servers are in this share of the other files, from the first one on.
@@ -71,7 +71,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def _is_first_group(config: pytest.Config) -> bool:
-    return config.getoption("markexpr") in ("", "lengthy")
+    return not config.getoption("markexpr")
 
 
 def spread_files(files: Collection[Path]) -> dict[Path, tuple[float, int]]:
