@@ -103,6 +103,7 @@ def parse_metrics(text: str) -> Metrics:
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
+        has_container_network=value("etcdpy_container_network") > 0,
         slowed_clients=int(value("etcdpy_clients_slowed")),
         dropped_audit_lines=int(value(_DROPPED_AUDIT_LINES)) if series[_DROPPED_AUDIT_LINES] else None,
         lost_backup_flags=tuple(

@@ -115,6 +115,7 @@ class Metrics:
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
         flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
             line is known.
+        has_container_network: the member runs in a container that does not use the host's network.
         dropped_audit_lines: None if the member has no audit log.
     """
 
@@ -138,6 +139,7 @@ class Metrics:
     volumes: tuple[Volume, ...] = ()
     writable_bytes: int | None = None
     flags: Mapping[str, str] = field(default_factory=dict)
+    has_container_network: bool = False
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()
     slowed_clients: int = 0

@@ -16,6 +16,7 @@ from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.metrics import Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
+from etcdpy.server.report.container import has_container_network
 from etcdpy.server.report.metric_names import family, single, times
 
 if TYPE_CHECKING:
@@ -80,6 +81,7 @@ def _identity(member: Member, force_flag: ForceFlag) -> Iterator[Family]:
     yield _labelled("etcdpy_build_info", version=__version__)
     yield _labelled("etcd_server_id", server_id=f"{member.member_id:x}")
     yield _flags(member.config, force_flag)
+    yield single("etcdpy_container_network", int(has_container_network()))
     yield _known_peers(member)
     yield from _history(member)
     features = family("etcd_server_feature_enabled")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
@@ -15,6 +16,10 @@ if TYPE_CHECKING:
 
 # Warn this long before expiry. cert-manager renews its default 90-day certificates 30 days before expiry.
 RENEWAL_S: Final = 28 * DAY_S
+# A name without a domain, such as that of a Compose service.
+_CONTAINER_NAME: Final = re.compile(r"[\w-]+")
+# A connection to these addresses stays on this machine.
+_ANY_ADDRESS: Final = frozenset(("0.0.0.0", "::"))
 
 
 def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -52,35 +57,18 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
     if seen.is_auth_enabled:
         return
     for member in seen.members:
-        if (contact := member.contact) is None or contact.failure is not None:
-            continue
-        is_guarded = contact.port.needs_certificate if contact.port else member.is_set("client-cert-auth")
-        urls = _network_urls(member, "listen-client-urls", (*member.client_urls, contact.url))
-        open_urls = [url for url in urls if not url.is_secure or is_guarded is False]
+        open_urls = _open_client_urls(member)
         if open_urls and seen.is_auth_enabled is False:
-            yield Finding(
-                Severity.WARNING,
-                "open-client-port",
-                f"Anyone who can reach {member.label} at {open_urls[0]} can read and change all keys.",
-                "Add the user root and run `etcdpyctl auth enable`, or use https with --client-cert-auth. If "
-                "all clients are local, listen on 127.0.0.1. Give the clients their logins or certificates "
-                "first, or they are locked out.",
-                (member.id,),
-            )
-        elif open_urls or (urls and is_guarded is None):
+            if not _is_client_port_internal(member, seen):
+                yield _open_client_port(member, open_urls[0])
+        elif open_urls or (_client_urls(member) and _needs_client_certificate(member) is None):
             yield Unchecked("authentication", "it is unknown whether clients need any", member.label)
 
 
 def check_peer_ports(seen: Observations) -> Iterator[Finding]:
     """Report non-loopback peer URLs that require no certificate. Logins do not protect the peer port."""
     for member in seen.members:
-        if member.contact is None:
-            continue
-        is_open = member.is_set("peer-client-cert-auth") is False or any(
-            port is not None and not port.needs_certificate for port in member.peer_ports.values()
-        )
-        urls = _network_urls(member, "listen-peer-urls", member.peer_urls)
-        if open_urls := [url for url in urls if is_open or not url.is_secure]:
+        if (open_urls := _open_peer_urls(member)) and not _is_internal(member, member.peer_urls):
             yield Finding(
                 Severity.WARNING,
                 "open-peer-port",
@@ -89,6 +77,80 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
                 "member at a time, and its URL with `member update`.",
                 (member.id,),
             )
+
+
+def describe_ports(seen: Observations) -> Iterator[str]:
+    """Yield notes on open ports inside a container network. Doctor cannot see where they are published."""
+    clients = [one for one in seen.members if _open_client_urls(one) and _is_client_port_internal(one, seen)]
+    if clients and seen.is_auth_enabled is False:
+        yield (
+            f"Clients of {', '.join(one.label for one in clients)} need no login. Anyone who can reach the "
+            "container network or a published port can read and change all keys. Publish the ports only on "
+            "127.0.0.1 (Compose: ETCDPY_PUBLISH_IP=127.0.0.1 in .env), or enable authentication."
+        )
+    if peers := [one for one in seen.members if _open_peer_urls(one) and _is_internal(one, one.peer_urls)]:
+        yield (
+            f"Peers of {', '.join(one.label for one in peers)} need no certificate, so any container in "
+            "their network can act as a member. Do not publish the peer ports."
+        )
+
+
+def _open_client_port(member: SeenMember, url: Url) -> Finding:
+    if member.metrics is not None and member.metrics.has_container_network:
+        for_local_clients = "publish the container's port only on 127.0.0.1"
+    else:
+        for_local_clients = "listen on 127.0.0.1, unless the member runs in a container"
+    return Finding(
+        Severity.WARNING,
+        "open-client-port",
+        f"Anyone who can reach {member.label} at {url} can read and change all keys.",
+        "Add the user root and run `etcdpyctl auth enable`, or use https with --client-cert-auth. Give the "
+        "clients their logins or certificates first, or they are locked out. If all clients are local, "
+        f"{for_local_clients}.",
+        (member.id,),
+    )
+
+
+def _client_urls(member: SeenMember) -> list[Url]:
+    if (contact := member.contact) is None or contact.failure is not None:
+        return []
+    return _network_urls(member, "listen-client-urls", (*member.client_urls, contact.url))
+
+
+def _needs_client_certificate(member: SeenMember) -> bool | None:
+    port = member.contact.port if member.contact else None
+    return port.needs_certificate if port else member.is_set("client-cert-auth")
+
+
+def _open_client_urls(member: SeenMember) -> list[Url]:
+    is_open = _needs_client_certificate(member) is False
+    return [url for url in _client_urls(member) if is_open or not url.is_secure]
+
+
+def _open_peer_urls(member: SeenMember) -> list[Url]:
+    if member.contact is None:
+        return []
+    is_open = member.is_set("peer-client-cert-auth") is False or any(
+        port is not None and not port.needs_certificate for port in member.peer_ports.values()
+    )
+    urls = _network_urls(member, "listen-peer-urls", member.peer_urls)
+    return [url for url in urls if is_open or not url.is_secure]
+
+
+def _is_internal(member: SeenMember, advertised: Iterable[str]) -> bool:
+    """Return whether a member is in a container network, and advertises only names of containers."""
+    if member.metrics is None or not member.metrics.has_container_network:
+        return False
+    urls = valid_urls(advertised)
+    return bool(urls) and all(_CONTAINER_NAME.fullmatch(url.host) and not url.is_local for url in urls)
+
+
+def _is_client_port_internal(member: SeenMember, seen: Observations) -> bool:
+    """Like `_is_internal`, but false if the member has responded at an address outside its network."""
+    used = valid_urls(one.url for one in seen.endpoints if one.member_id == member.id)
+    advertised = {url.host for url in valid_urls(member.client_urls)}
+    is_published = any(not url.is_local and url.host not in advertised | _ANY_ADDRESS for url in used)
+    return _is_internal(member, member.client_urls) and not is_published
 
 
 def _network_urls(member: SeenMember, flag: str, otherwise: Iterable[str]) -> list[Url]:

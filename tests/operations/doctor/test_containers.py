@@ -1,0 +1,82 @@
+"""Open ports of members that run in a container network, as in the Compose cluster."""
+
+from dataclasses import replace
+
+import pytest
+
+from etcdpy.operations.doctor.metrics import parse_metrics
+from etcdpy.operations.doctor.report import Severity
+from etcdpy.server.report.container import has_container_network
+from tests.operations.doctor.test_rules import codes, member, report
+
+FLAGS = {"listen-client-urls": "http://0.0.0.0:2379", "listen-peer-urls": "http://0.0.0.0:2380"}
+
+
+def contained(number, reached_at="127.0.0.1", name="m{}", has_container_network=True):
+    host = name.format(number)
+    return member(
+        number,
+        metrics={"flags": FLAGS, "has_container_network": has_container_network},
+        contact={"url": f"http://{reached_at.format(number)}:{number}2379", "port": None},
+        client_urls=(f"http://{host}:2379",),
+        peer_urls=(f"http://{host}:2380",),
+        peer_ports={},
+    )
+
+
+@pytest.mark.parametrize("reached_at", ["127.0.0.1", "localhost", "0.0.0.0", "m{}"])
+def test_the_compose_cluster_is_healthy_and_its_open_ports_are_notes(reached_at):
+    found = report(*(contained(number, reached_at) for number in (1, 2, 3)))
+    assert (found.level, found.findings) == (Severity.HEALTHY, ())
+    clients, peers = found.notes
+    assert clients.startswith("Clients of m1, m2, m3 need no login.")
+    assert "ETCDPY_PUBLISH_IP=127.0.0.1" in clients
+    assert peers.startswith("Peers of m1, m2, m3 need no certificate")
+
+
+def test_a_login_or_certificates_leave_no_note():
+    (note,) = report(contained(1), is_auth_enabled=True).notes
+    assert note.startswith("Peers of m1")
+    secure = member(1, metrics={"has_container_network": True})
+    found = report(replace(secure, client_urls=("https://m1:2379",), peer_urls=("https://m1:2380",)))
+    assert (found.findings, found.notes) == ((), ())
+
+
+def test_a_port_that_responds_at_a_network_address_is_open():
+    (finding,) = report(contained(1, reached_at="192.0.2.7")).findings
+    assert finding.code == "open-client-port"
+    assert "publish the container's port only on 127.0.0.1" in finding.remedy
+    assert "listen on" not in finding.remedy
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"has_container_network": False},
+        {"name": "10.0.0.{}"},
+        {"name": "[fd00::{}]"},
+        {"name": "m{}.example"},
+    ],
+)
+def test_ports_that_other_machines_are_meant_to_reach_are_open(changes):
+    assert codes(contained(1, **changes)) == "open-client-port open-peer-port"
+
+
+@pytest.mark.parametrize(
+    ("paths", "expected"),
+    [
+        ((".dockerenv", "sys/class/net/eth0"), True),
+        (("run/.containerenv", "sys/class/net/eth0"), True),
+        ((".dockerenv", "sys/class/net/docker0", "sys/class/net/eth0/device"), False),
+        ((".dockerenv",), False),
+        (("sys/class/net/eth0",), False),
+    ],
+)
+def test_a_container_with_its_own_network_is_recognised(tmp_path, paths, expected):
+    for path in paths:
+        (tmp_path / path).mkdir(parents=True)
+    assert has_container_network(tmp_path) is expected
+
+
+def test_doctor_reads_whether_a_member_has_a_container_network():
+    assert parse_metrics('etcd_server_id{server_id="1"} 1\netcdpy_container_network 1').has_container_network
