@@ -1,6 +1,7 @@
 """Shared by `etcdpyctl`, `etcdpyutl` and the proxies. The server's flags are in `etcdpy.config`.
 
 parser          commands, flags and their parsing, with the syntax and errors of Go's cobra
+programs        which program has each of etcdpy's own commands
 help            help pages and usage errors
 completion      shell completion scripts
 errors          exit codes, and the exception that ends a command

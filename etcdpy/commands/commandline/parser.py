@@ -12,7 +12,10 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
+from etcdpy.commands.commandline.programs import find_program
 from etcdpy.foundation.durations import duration_text, parse_duration
+from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import parse_bool, split_list
 
 if TYPE_CHECKING:
@@ -139,7 +142,8 @@ class Command:
         title: section of the parent's help page that lists the command.
         titles: sections of the command's own help page, in order.
         has_hidden_flags: whether help pages omit the command's flags.
-        is_addition: whether only etcdpy has the command. An abbreviation prefers etcd's commands.
+        is_addition: whether only etcdpy has the command. An abbreviation prefers etcd's commands. Such a
+            group fails on an unknown subcommand, where etcd's groups print their help and succeed.
     """
 
     name: str
@@ -240,10 +244,8 @@ def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Inv
     if options.is_set("help"):
         raise HelpRequested(command)
     if command.run is None:
-        if command is root and arguments:
-            hint = f"Run '{root.name} --help' for usage."
-            text = f'unknown command "{arguments[0]}" for "{root.name}"'
-            raise UsageError(text + _suggestions(root, arguments[0]), None, hint=hint)
+        if arguments and (command is root or command.is_addition):
+            raise _unknown_command(command, arguments[0])
         raise HelpRequested(command)
     missing = [f'"{flag.name}"' for flag in command.flags if flag.required and flag.name not in options.given]
     if missing:
@@ -299,6 +301,9 @@ def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[l
             path.append(child)
         elif path == [root] and word == "help":
             raise _result_of_help(root, argv[position:], by_prefix=by_prefix)
+        elif path[-1].commands and (path[-1].is_addition or (path == [root] and find_program([word]))):
+            # Fail before the flags are parsed: they belong to the command that the user meant.
+            raise _unknown_command(path[-1], word)
         else:
             rest.append(word)
             break
@@ -372,11 +377,21 @@ def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple
     return flag, remaining.pop()
 
 
-def _suggestions(root: Command, typed: str) -> str:
+def _unknown_command(group: Command, typed: str) -> UsageError:
+    """Return the error for a word that is not a subcommand of `group`."""
+    # After one of our groups, the word is often the URL of an archive.
+    shown = printable(hide_in_setting(typed)) if group.is_addition else typed
+    elsewhere = find_program([*group.path.split()[1:], typed])
+    advice = f"\n\n{elsewhere}\n" if elsewhere else _suggestions(group, typed)
+    text = f'unknown command "{shown}" for "{group.path}"{advice}'
+    return UsageError(text, None, hint=f"Run '{group.path} --help' for usage.")
+
+
+def _suggestions(group: Command, typed: str) -> str:
     """Return a "Did you mean this?" hint that lists similar command names, or an empty string."""
     similar = [
         command.name
-        for command in root.commands
+        for command in group.commands
         if _edit_distance(typed.lower(), command.name.lower()) <= SUGGESTION_DISTANCE_MAX
         or command.name.lower().startswith(typed.lower())
     ]

@@ -1,0 +1,75 @@
+"""A wrong subcommand of one of etcdpy's own groups fails, so that a scheduled job cannot pass for ever."""
+
+import signal
+
+import pytest
+
+from etcdpy.commands.commandline.programs import OWN_COMMANDS
+from etcdpy.commands.ctl import commands as ctl_commands
+from etcdpy.commands.ctl import main as ctl
+from etcdpy.commands.utl import commands as utl_commands
+from etcdpy.commands.utl import main as utl
+
+MAINS = {"etcdpyctl": ctl.main, "etcdpyutl": utl.main}
+OF_ETCDUTL = {"completion", "defrag", "hashkv", "migrate", "snapshot", "version"}
+
+
+@pytest.fixture
+def run(capsys, monkeypatch):
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+
+    def run(line):
+        program, *arguments = line.split()
+        return MAINS[program](arguments), *capsys.readouterr()
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("etcdpyctl backup verify file:///archive", "run `etcdpyutl backup verify`"),
+        (
+            "etcdpyctl -w json backup verify --identity=key.txt file:///archive",
+            "run `etcdpyutl backup verify`",
+        ),
+        ("etcdpyctl backup restore --help", "run `etcdpyutl backup restore`"),
+        ("etcdpyctl backup -- list", "run `etcdpyutl backup list`"),
+        ("etcdpyctl salvage old --data-dir=new", "run `etcdpyutl salvage`"),
+        ("etcdpyutl backup now", "run `etcdpyctl backup now`"),
+        ("etcdpyutl --endpoints=127.0.0.1:1 backup now", "run `etcdpyctl backup now`"),
+        ("etcdpyutl doctor --hash", "run `etcdpyctl doctor`"),
+        ("etcdpyutl backup verfy file:///archive", "Did you mean this?\n\tverify\n"),
+        ("etcdpyctl backup save", "Run 'etcdpyctl backup --help' for usage."),
+        ("etcdpyutl backup s3://me:hunter2@bucket?sig=hunter2", '"s3://***@bucket?sig=***"'),
+    ],
+)
+def test_an_unknown_command_fails_and_names_the_right_one(run, line, advice):
+    code, output, errors = run(line)
+    assert (code, output) == (1, "")
+    assert errors.startswith("Error: unknown command")
+    assert advice in errors
+    assert "hunter2" not in errors
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("etcdpyctl backup", "etcdpyutl backup", "etcdpyutl backup --help", "etcdpyutl help backup"),
+        *("etcdpyctl member unknown", "etcdpyctl snapshot verify", "etcdpyutl snapshot save"),  # as in etcd
+    ],
+)
+def test_help_pages_and_the_groups_of_etcd_succeed(run, line):
+    code, output, errors = run(line)
+    assert (code, "Usage:" in output, errors) == (0, True, "")
+
+
+def test_the_table_of_programs_has_each_command_that_etcd_lacks():
+    own = {
+        "etcdpyctl": [one for one in ctl_commands.ROOT.commands if one.is_addition],
+        "etcdpyutl": [one for one in utl_commands.ROOT.commands if one.name not in OF_ETCDUTL],
+    }
+    for program, commands in own.items():
+        assert all(one.is_addition for one in commands if one.commands)
+        paths = {leaf.path for one in commands for leaf in one.commands or (one,)}
+        assert paths == {f"{program} {command}" for command in OWN_COMMANDS[program]}
