@@ -88,6 +88,8 @@ class ObjectStore:
             settings["base_url"] = settings.pop("endpoint")
         if "endpoint" in settings and location.scheme == "s3":
             settings["aws_endpoint_url_s3"] = settings["endpoint"]  # or the environment overrides the URL
+        if location.scheme == "s3":
+            settings["disable_bulk_delete"] = "true"  # some servers lack `POST /?delete`; all have DELETE
         with _explained(f"cannot use {self.url}", SettingError):
             self._store = getattr(self._library.store, _CLASSES[location.scheme])(
                 location.bucket,
@@ -143,8 +145,14 @@ class ObjectStore:
             return list(self._store.list_with_delimiter()["common_prefixes"])
 
     def delete(self, name: str) -> None:
-        with _explained(f"cannot delete {name} from {self.url}"), suppress(FileNotFoundError):
-            self._store.delete(name)
+        with _explained(f"cannot delete {name} from {self.url}"):
+            try:
+                self._store.delete(name)
+            except FileNotFoundError:
+                # A server or proxy may also respond with 404 to a request that it does not support.
+                with suppress(MissingError):
+                    self.read(name, 0, 1)
+                    raise
 
     def _put(self, name: str, content: bytes | Iterator[bytes]) -> None:
         """Upload bytes in one request, or an iterator in parts. A failed multipart upload is aborted."""
