@@ -16,6 +16,7 @@ from etcdpy.config.logs.logger import Logger, check_log_settings
 from etcdpy.config.logs.outputs import BadLogSetting, Rotation, is_file
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.redaction import hide_in_message
+from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import Usage, find_path
@@ -90,6 +91,8 @@ def _check_flags(config: Config, found: Findings) -> None:
         found.warnings.append("--client-cert-auth has no effect on http; use https in --listen-client-urls")
     warnings = validation.find_warnings(config)
     found.warnings += [_line(text, fields) for text, fields in warnings if text not in validation.ROUTINE]
+    if has_slow_checksums():
+        found.warnings.append(SLOW_CHECKSUMS)
     if config.enable_distributed_tracing and not all(map(find_spec, TRACING_PACKAGES)):
         raise ConfigError(validation.NEEDS_TRACING)
 

@@ -17,6 +17,7 @@ from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Option
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -30,7 +31,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     forget_failures()
     try:
-        _parse(sys.argv[1:] if argv is None else argv).run()
+        invocation = _parse(sys.argv[1:] if argv is None else argv)
+        if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
+            sys.stderr.write(f"Warning: {SLOW_CHECKSUMS}\n")
+        invocation.run()
     except HelpRequested as request:
         hint = (
             f'Use "{ROOT.name} options" for a list of global command-line options (applies to all commands).'

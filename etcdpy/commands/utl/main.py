@@ -19,6 +19,7 @@ from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
+READ_NO_DATA: Final = ("completion", "link", "version")
 # Errors caused by damaged files or disk failures. Unexpected exceptions are bugs and print a traceback.
 FILE_ERRORS: Final = (
     bolt.BoltError,
@@ -49,7 +51,10 @@ FILE_ERRORS: Final = (
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
     try:
-        parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True).run()
+        invocation = parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True)
+        if invocation.command.name not in READ_NO_DATA and has_slow_checksums():
+            sys.stderr.write(f"Warning: {SLOW_CHECKSUMS}\n")
+        invocation.run()
     except HelpRequested as request:
         sys.stdout.write(usage_text(ROOT, request.command))
     except UsageError as error:

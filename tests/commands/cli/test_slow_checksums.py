@@ -1,0 +1,38 @@
+"""Commands that read or write data warn if `google-crc32c` runs without its C extension."""
+
+import signal
+
+import google_crc32c
+import pytest
+
+from etcdpy.commands import cli
+from etcdpy.commands.ctl import main as ctl
+from etcdpy.commands.utl import main as utl
+from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS
+
+
+@pytest.mark.parametrize("implementation", ["c", "python"])
+@pytest.mark.parametrize(
+    ("main", "line", "uses_checksums"),
+    [
+        (cli.main, "--check-config --data-dir=missing", True),
+        (utl.main, "verify missing", True),
+        (utl.main, "snapshot status missing", True),
+        (utl.main, "backup verify ./missing", True),
+        (utl.main, "version", False),
+        (ctl.main, "snapshot status missing", True),
+        (ctl.main, "history --from-backup=./missing", True),
+        (ctl.main, "rollback --from-backup=./missing", True),
+        (ctl.main, "version", False),
+    ],
+)
+def test_commands_warn_about_slow_checksums(
+    tmp_path, monkeypatch, capfd, implementation, main, line, uses_checksums
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    monkeypatch.setattr(google_crc32c, "implementation", implementation)
+    main(line.split())
+    output, errors = capfd.readouterr()
+    assert errors.count(SLOW_CHECKSUMS) == (uses_checksums and implementation == "python")
+    assert SLOW_CHECKSUMS not in output
