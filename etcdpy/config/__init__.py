@@ -10,6 +10,7 @@ then rejects invalid combinations. Code in the member reads settings as attribut
     file            the config file; `yaml_text` parses YAML as Go does
     validation      errors and warnings for combinations of settings
     feature_gates   `--feature-gates`
+    shared_flags    the table of the flags that should be equal on all members
     removed_flags   flags that etcd has removed and etcdpy still accepts
     unsupported     the error for a setting that etcdpy rejects
     hints, help     suggestions after a mistake; `--help` and `--version`

@@ -8,18 +8,14 @@ import re
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.observations import Backup, Durations, Integrity, Metrics, Volume
+from etcdpy.config.shared_flags import SHARED_FLAGS
+from etcdpy.operations.doctor.observations import Backup, Certificate, Durations, Integrity, Metrics, Volume
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     Series = list[tuple[dict[str, str], float]]
 
-# Flags that should have the same value on all members. The quota should also match, but is read separately.
-SHARED_FLAGS: Final = (
-    *("election-timeout", "heartbeat-interval", "pre-vote", "strict-reconfig-check", "max-learners"),
-    *("auto-compaction-mode", "auto-compaction-retention", "max-request-bytes", "max-txn-ops", "auth-token"),
-)
 # The flags that the rules use. All other flags are dropped immediately, because they may contain secrets.
 FLAGS: Final = (
     *SHARED_FLAGS,

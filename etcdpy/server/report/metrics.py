@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.config.logs.line_queue import dropped_lines
-from etcdpy.foundation.durations import duration_text
+from etcdpy.config.shared_flags import reported_values
 from etcdpy.foundation.metrics import Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
@@ -102,17 +102,7 @@ def _flags(config: Config, force_flag: ForceFlag) -> Family:
     """Return the effective values of the flags that `doctor` checks. A CA file implies certificate auth."""
     return _labelled(
         "etcdpy_flags_info",
-        election_timeout=str(config.election_timeout_ms),
-        heartbeat_interval=str(config.heartbeat_interval_ms),
-        pre_vote=_go_bool(config.pre_vote),
-        strict_reconfig_check=_go_bool(config.strict_reconfig_check),
-        max_learners=str(config.max_learners),
-        max_request_bytes=str(config.max_request_bytes),
-        max_txn_ops=str(config.max_txn_ops),
-        auth_token=config.auth_token.partition(",")[0],  # only the type
-        auto_compaction_mode=config.auto_compaction_mode,
-        auto_compaction_retention=config.auto_compaction_retention,
-        backup_interval=duration_text(config.backup_interval_s),
+        **{name.replace("-", "_"): value for name, value in reported_values(config).items()},
         force_new_cluster=_go_bool(force_flag.is_left_set),
         listen_client_urls=",".join(config.listen_client_urls),
         initial_advertise_peer_urls=",".join(config.initial_advertise_peer_urls),
