@@ -150,6 +150,7 @@ GAUGES = {
     "etcdpy_backup_unarchived_age_seconds": (
         "Age of the oldest change that is not known to be restorable from the archive; 0 if there is none."
     ),
+    "etcdpy_backup_upload_failing": "1 while this member's attempts to continue the archive fail.",
     "etcdpy_backup_uploader": "Whether this member writes the archive. 1 if it does, 0 otherwise.",
 }
 HISTOGRAMS = {

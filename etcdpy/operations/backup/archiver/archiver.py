@@ -22,7 +22,7 @@ from etcdpy.operations.backup.archiver.entries import last_account_change, witho
 from etcdpy.operations.backup.archiver.freshness import UNCONFIRMED_S_MAX, Freshness
 from etcdpy.operations.backup.archiver.lifecycle import Lifecycle, Phase
 from etcdpy.operations.backup.archiver.notes import Place
-from etcdpy.operations.backup.archiver.report import Reporter
+from etcdpy.operations.backup.archiver.report import UPLOAD, Reporter
 from etcdpy.operations.backup.archiver.survey import End, Survey, look
 from etcdpy.operations.backup.archiver.timelines import ClaimPending, Timelines
 from etcdpy.operations.backup.archiver.upkeep import Upkeep
@@ -289,10 +289,10 @@ class Archiver:
             self._list_at = -math.inf
             has_failed = not self._upkeep.is_making_base
             if isinstance(error, BackupError):
-                self.report.failed("upload changes", error)
+                self.report.failed(UPLOAD, error)
                 self._upkeep.refuse_requests(error)
         else:
-            self.report.succeeded("upload changes")
+            self.report.succeeded(UPLOAD)
         self._maybe_end_finishing(has_failed=has_failed)
 
     async def _round(self) -> None:
@@ -383,6 +383,7 @@ class Archiver:
         if found.end.header is not None and (before is None or before.end != found.end):
             self._upkeep.segment_added(found.end.header)
             self.report.compare_clocks(found.end.header)
+        self.report.compare_recipients(found)
         self.survey = found
         self._audit.base_found(found)
         if found.base is not None:

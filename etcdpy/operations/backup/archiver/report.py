@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 WARNING_S = 60.0
 # Maximum time by which the archive's timestamps may be ahead of this member's clock.
 CLOCK_ERROR_S_MAX = 300
+UPLOAD = "upload changes"
 
 
 class Reporter:
@@ -36,6 +37,7 @@ class Reporter:
         self._pruning_failures = 0  # since the last success
         self._failing: dict[str, float] = {}  # when each task was last reported
         self._lacked_recipient = False
+        self._other_recipients: set[tuple[str, ...]] = set()  # those of the last comparison
         self._behind_at = self._gave_up_at = -math.inf
 
     def tick(self, age_s: float, *, lacks_recipient: bool) -> None:
@@ -70,6 +72,25 @@ class Reporter:
             "correct the clocks of the members, and if the archive is wrong, change --backup-url"
         )
         self.failed("record times", BackupError(problem))
+
+    def compare_recipients(self, survey: Survey) -> None:
+        """Warn once if the newest files of a timeline were written for other recipients than this member's.
+
+        The member still uploads: it cannot know which side is outdated, and a key rotation has to proceed.
+        """
+        own = self._environment.archive.recipients.names
+        if not own:  # `tick` reports a member without recipients
+            return
+        others = {file.recipients for file in (survey.end.header, survey.base) if file is not None} - {own}
+        for recipients in sorted(others - self._other_recipients):
+            self._log.warn(
+                "the archive was written for other recipients than this member's; give all members the same "
+                "--backup-recipient, and keep the private keys of both",
+                timeline=survey.timeline.id,
+                archive_recipients=list(recipients),
+                recipients=list(own),
+            )
+        self._other_recipients = others
 
     def succeeded(self, task: str) -> None:
         if self._failing.pop(task, None) is not None:
@@ -171,4 +192,5 @@ class Reporter:
         # Only the uploader prunes, so a former uploader would never reset its failure count.
         yield single("etcdpy_backup_pruning_failures", self._pruning_failures if is_uploader else 0)
         yield single("etcdpy_backup_unarchived_age_seconds", age_s)
+        yield single("etcdpy_backup_upload_failing", int(UPLOAD in self._failing))
         yield single("etcdpy_backup_uploader", int(is_uploader))

@@ -251,7 +251,7 @@ class Timelines:
         await self.probe()
         # A request that failed may still take effect, so a retry uses the same timeline.
         if self.created is None or not self._is_creating:
-            await self._inherit_retention(listing.all)
+            await self._compare_settings(listing.all)
             self.created, self._is_creating = self._new_timeline(listing, start), True
         timeline = self.created
         if self._claim not in listing.claims and len(member.state.membership.members) > 1:
@@ -264,12 +264,14 @@ class Timelines:
             )
         await environment.in_thread(environment.archive.create_timeline, timeline)
 
-    async def _inherit_retention(self, timelines: list[Timeline]) -> None:
-        """Adopt the retention of the archive's latest timeline for the new timeline."""
-        if timelines and not self._member.config.is_set("backup-retention"):
+    async def _compare_settings(self, timelines: list[Timeline]) -> None:
+        """Adopt the retention of the archive's latest timeline, and warn if it has other recipients."""
+        has_retention = self._member.config.is_set("backup-retention")
+        if timelines and (self._environment.archive.recipients or not has_retention):
             latest = Survey.of_new(max(timelines, key=lambda one: one.created_ns))
             if (found := await self._look(latest)) is not None:
                 self._backlog.notes.inherit_retention(found.retention_s)
+                self._report.compare_recipients(found)
 
     def _new_timeline(self, listing: TimelineListing, start: End | None) -> Timeline:
         platform, member, backlog = self._environment.platform, self._member, self._backlog
