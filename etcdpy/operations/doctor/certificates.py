@@ -11,6 +11,7 @@ from etcdpy.net.tls import der, openssl
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import check_validity
 from etcdpy.net.tls.files import read_authorities, read_certificates, read_key_pair
+from etcdpy.net.tls.issuers import with_issuers
 from etcdpy.net.tls.settings import BadTls, Setup
 from etcdpy.net.tls.verifier import Verifier
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed
@@ -78,17 +79,6 @@ def read_if_possible(source: Source | None) -> tuple[der.Certificate, ...]:
         return read_certificates(source) if source else ()
     except BadTls:
         return ()
-
-
-def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:
-    """Return a certificate and its issuers, matched by name. For a renewed CA, use the latest expiry."""
-    chain = [first]
-    while issuers := [one for one in candidates if one.subject == chain[-1].issuer]:
-        issuer = max(issuers, key=lambda one: one.not_after)
-        if issuer in chain:
-            break
-        chain.append(issuer)
-    return chain
 
 
 def bad_dates(chain: Iterable[der.Certificate]) -> str:

@@ -9,9 +9,10 @@ import ssl
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.net.tls.der import name_text
+from etcdpy.net.tls.issuers import with_issuers
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, Failure, error_reason
-from etcdpy.operations.doctor.certificates import bad_dates, read_if_possible, with_issuers
+from etcdpy.operations.doctor.certificates import bad_dates, read_if_possible
 
 if TYPE_CHECKING:
     import socket

@@ -35,7 +35,8 @@ _SERIES: Final = re.compile(
     r"(?:\{(.*)\})? (\S+)$",
     re.MULTILINE,
 )
-_LABEL: Final = re.compile(r'\b(\w+)="([^"]*)"')
+_LABEL: Final = re.compile(r'\b(\w+)="((?:[^"\\]|\\.)*+)"')
+_ESCAPE: Final = re.compile(r"\\(.)")
 
 
 def parse_metrics(text: str) -> Metrics:
@@ -43,7 +44,7 @@ def parse_metrics(text: str) -> Metrics:
     series: defaultdict[str, Series] = defaultdict(list)
     for name, labels, number in _SERIES.findall(text):
         if math.isfinite(float(number)):
-            series[name].append((dict(_LABEL.findall(labels)), float(number)))
+            series[name].append((_parse_labels(labels), float(number)))
 
     def value(name: str) -> float:
         return series[name][0][1] if series[name] else 0.0
@@ -65,6 +66,7 @@ def parse_metrics(text: str) -> Metrics:
         unarchived_age_s=value(_UNARCHIVED_AGE),
         archived_revision=int(value("etcdpy_backup_archived_revision")),
         is_uploader=value("etcdpy_backup_uploader") > 0,
+        is_upload_failing=value("etcdpy_backup_upload_failing") > 0,
         gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
         pruning_failures=int(value("etcdpy_backup_pruning_failures")),
         is_damaged=value("etcdpy_backup_damaged") > 0,
@@ -100,6 +102,10 @@ def parse_metrics(text: str) -> Metrics:
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         has_container_network=value("etcdpy_container_network") > 0,
+        certificates=tuple(
+            (one.get("flag", ""), Certificate(one.get("subject", ""), time))
+            for one, time in series["etcdpy_certificate_expiry_timestamp_seconds"]
+        ),
         slowed_clients=int(value("etcdpy_clients_slowed")),
         dropped_audit_lines=int(value(_DROPPED_AUDIT_LINES)) if series[_DROPPED_AUDIT_LINES] else None,
         lost_backup_flags=tuple(
@@ -108,6 +114,13 @@ def parse_metrics(text: str) -> Metrics:
         backup=backup if series[_UNARCHIVED_AGE] else None,
         integrity=_integrity(value, series),
     )
+
+
+def _parse_labels(text: str) -> dict[str, str]:
+    def unescape(found: re.Match[str]) -> str:
+        return "\n" if found[1] == "n" else found[1]
+
+    return {name: _ESCAPE.sub(unescape, value) for name, value in _LABEL.findall(text)}
 
 
 def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) -> Integrity:

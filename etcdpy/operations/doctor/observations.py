@@ -42,6 +42,7 @@ class Backup:
 
     Attributes:
         unarchived_age_s: the age of the oldest applied entry that is not archived; 0 if there is none.
+        is_upload_failing: the member's last attempt to continue the archive has failed.
         gap_closed_at: when the member last closed a gap; None if it has not since it started.
         pruning_failures: the number of consecutive failed attempts to remove old files.
         is_damaged: a file is missing or damaged, and no new base snapshot replaces it yet.
@@ -53,6 +54,7 @@ class Backup:
     unarchived_age_s: float = 0.0
     archived_revision: int = 0
     is_uploader: bool = False
+    is_upload_failing: bool = False
     gap_closed_at: float | None = None
     pruning_failures: int = 0
     is_damaged: bool = False
@@ -115,6 +117,7 @@ class Metrics:
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
         flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
             line is known.
+        certificates: the member's certificates and their issuers, each with the name of its flag.
         has_container_network: the member runs in a container that does not use the host's network.
         dropped_audit_lines: None if the member has no audit log.
     """
@@ -139,6 +142,7 @@ class Metrics:
     volumes: tuple[Volume, ...] = ()
     writable_bytes: int | None = None
     flags: Mapping[str, str] = field(default_factory=dict)
+    certificates: tuple[tuple[str, Certificate], ...] = ()
     has_container_network: bool = False
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()

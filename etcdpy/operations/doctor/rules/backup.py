@@ -56,7 +56,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
     yield from _check_files(seen)
     yield from _check_flags(seen)
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
-    if age_s is not None and age_s > min(_age_limit_s(member) for member, _ in current):
+    if age_s is not None and _is_lagging(age_s, current):
         yield Finding(
             Severity.WARNING,
             "backup-lags",
@@ -107,9 +107,8 @@ def describe_backup(seen: Observations) -> Iterator[str]:
             state = f"{reach}; no change is waiting."
         else:
             state = f"{reach}; the oldest change that is not archived is {duration_text(age_s)} old."
-        uploaders = [member for member, backup in current if backup.is_uploader]
-        state = f"{state} {_describe_checks([backup for _, backup in current], seen.now)}"
-        yield f"{state} Uploads come from {_labels(uploaders)}." if uploaders else state
+        checks = _describe_checks([backup for _, backup in current], seen.now)
+        yield " ".join([state, checks, *_describe_uploads(age_s, current)])
     for member in seen.members:
         if is_backup_learner(member, seen):
             yield (
@@ -182,6 +181,19 @@ def _describe_checks(backups: list[Backup], now: float) -> str:
         return "No member has checked its files."
     contents = ago(read_at) if read_at else "not yet completely"
     return f"The sizes of its newest files were checked {ago(checked_at)}, their contents {contents}."
+
+
+def _describe_uploads(age_s: int, current: list[tuple[SeenMember, Backup]]) -> Iterator[str]:
+    """Name the members that upload, and those that fail to. A member is an uploader as soon as it tries."""
+    working = [one for one, backup in current if backup.is_uploader and not backup.is_upload_failing]
+    if working and not _is_lagging(age_s, current):  # an upload that hangs has not failed yet
+        yield f"Uploads come from {_labels(working)}."
+    if failing := [one for one, backup in current if backup.is_upload_failing]:
+        yield f"Uploads fail on {_labels(failing)}; the log line `backup failed` has the error."
+
+
+def _is_lagging(age_s: int, current: list[tuple[SeenMember, Backup]]) -> bool:
+    return age_s > min(_age_limit_s(member) for member, _ in current)
 
 
 def _age_limit_s(member: SeenMember) -> float:

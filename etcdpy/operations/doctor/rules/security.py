@@ -38,6 +38,10 @@ def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
                 continue
             for certificate in port.certificates:
                 uses.setdefault(certificate, []).append((f"the {kind} port of {member.label}", member.id))
+        for flag, certificate in member.metrics.certificates if member.metrics else ():
+            places = uses.setdefault(certificate, [])
+            if all(member_id != member.id for _, member_id in places):
+                places.append((f"--{flag} of {member.label}", member.id))
     for certificate, places in uses.items():
         left_s = certificate.expires_at - seen.now
         if left_s < RENEWAL_S:

@@ -1,0 +1,19 @@
+"""Finds the issuers of a certificate by name, without verifying them, in order to report their dates."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from etcdpy.net.tls import der
+
+
+def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:
+    """Return a certificate and its issuers, matched by name. For a renewed CA, use the latest expiry."""
+    chain = [first]
+    while issuers := [one for one in candidates if one.subject == chain[-1].issuer]:
+        issuer = max(issuers, key=lambda one: one.not_after)
+        if issuer in chain:
+            break
+        chain.append(issuer)
+    return chain

@@ -1,0 +1,62 @@
+"""Doctor finds expiring certificates that no handshake shows it."""
+
+import shutil
+
+import pytest
+
+from etcdpy.config.sources import load
+from etcdpy.foundation.metrics import exposition
+from etcdpy.operations.doctor.member_certificates import MemberCertificates
+from etcdpy.operations.doctor.metrics import parse_metrics
+from etcdpy.operations.doctor.observations import Certificate
+from tests.operations.doctor.stage import DAY as ONE_DAY
+from tests.operations.doctor.test_rules import DAY, NOW, member, port, report
+from tests.support.pki import Authority
+from tests.support.waiting import eventually
+
+TLS_PORTS = ("--listen-peer-urls=https://127.0.0.1:2380", "--listen-client-urls=https://127.0.0.1:2379")
+
+
+@pytest.fixture
+def authority(tmp_path):
+    return Authority(tmp_path / "ca", validity=(-ONE_DAY, 400 * ONE_DAY))
+
+
+def reported(certificates):
+    text = 'etcd_server_id{server_id="1"} 1\n' + exposition([certificates.family()])
+    return [(flag, one.subject, one.expires_at) for flag, one in parse_metrics(text).certificates]
+
+
+def flags_of(prefix, identity):
+    return f"--{prefix}cert-file={identity.cert}", f"--{prefix}key-file={identity.key}"
+
+
+def test_each_certificate_in_use_is_reported_with_its_ca(authority):
+    own = authority.member('a "b", c')
+    flags = [flag for prefix in ("", "client-", "peer-", "peer-client-") for flag in flags_of(prefix, own)]
+    flags.append(f"--peer-trusted-ca-file={authority.ca}")
+    found = reported(MemberCertificates(load([*flags, *TLS_PORTS], {}, [])))
+    assert [flag for flag, _, _ in found] == [
+        *("cert-file", "client-cert-file"),
+        *("peer-cert-file", "peer-cert-file", "peer-client-cert-file", "peer-client-cert-file"),
+    ]
+    assert found[0][1:] == ('CN=a "b", c', own.certificate.not_valid_after_utc.timestamp())
+    assert reported(MemberCertificates(load(flags, {}, []))) == []
+
+
+def test_a_renewal_counts_once_the_certificate_and_its_key_match(authority):
+    old, new = authority.member("old"), authority.member("new")
+    certificates = MemberCertificates(load([*flags_of("peer-", old), *TLS_PORTS], {}, []))
+    shutil.copy(new.cert, old.cert)
+    assert reported(certificates)[0][1] == "CN=old"
+    shutil.copy(new.key, old.key)
+    eventually(lambda: reported(certificates)[0][1] == "CN=new")
+
+
+def test_a_reported_certificate_is_named_by_its_flag_unless_a_port_has_shown_it():
+    outgoing, (shown,) = Certificate("CN=outgoing", NOW + 3 * DAY), port(5).certificates
+    metrics = {"certificates": (("cert-file", shown), ("peer-client-cert-file", outgoing))}
+    first, second = report(member(1, metrics=metrics, contact={"port": port(5)})).findings
+    assert first.text.endswith("It is used by the client port of m1.")
+    assert (second.code, second.member_ids) == ("certificate-expires", (1,))
+    assert second.text.endswith("It is used by --peer-client-cert-file of m1.")
