@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError, Unimplemented
+from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied, Unimplemented
 from etcdpy.commands.commandline.errors import CommandError, check_argument_count
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import go_error_text, open_client
@@ -16,7 +16,7 @@ from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.client import CommandClient
@@ -41,21 +41,30 @@ def now(arguments: Sequence[str], options: Options) -> None:
 
 
 def _make_base(client: CommandClient) -> MakeBaseResponse:
-    has_timeout, problems = "command-timeout" in client.options.given, []
+    errors: dict[str, EtcdError] = {}
     for endpoint in client.settings.endpoints:
         try:
             # MakeBase has no timeout by default, so use a Status RPC to skip unresponsive endpoints.
             client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=endpoint)
-        except EtcdError as error:
-            problems.append(f"{endpoint}: {go_error_text(error)}")
-            continue
-        try:
             return client.try_call(
-                MAKE_BASE, MakeBaseRequest(), no_timeout=not has_timeout, endpoint=endpoint
+                MAKE_BASE, MakeBaseRequest(), no_timeout=client.chosen_timeout is None, endpoint=endpoint
             )
-        except Unimplemented:
-            problems.append(f"{endpoint} is etcd, a proxy, an earlier release, or has no --backup-url")
         except EtcdError as error:
-            problems.append(f"{endpoint}: {go_error_text(error)}")
-    advice = "no base was confirmed; backup now needs the endpoint of an etcdpy member with --backup-url"
-    raise CommandError("\n  ".join([advice, *map(printable, problems)]))
+            errors[endpoint] = error
+    problems = [
+        f"{endpoint} is etcd, a proxy, an earlier release, or has no --backup-url"
+        if isinstance(error, Unimplemented)
+        else f"{endpoint}: {go_error_text(error)}"
+        for endpoint, error in errors.items()
+    ]
+    summary = f"no base was confirmed{_advice(errors.values())}"
+    raise CommandError("\n  ".join([summary, *map(printable, problems)]))
+
+
+def _advice(errors: Collection[EtcdError]) -> str:
+    """Return the remedy that fits the errors of the endpoints, or "" if their own texts say it all."""
+    if any(isinstance(error, PermissionDenied) or error.text == TEXT_USER_EMPTY for error in errors):
+        return "; backup now needs a user with the root role (--user)"
+    if all(isinstance(error, Unimplemented) for error in errors):
+        return "; backup now needs the endpoint of an etcdpy member with --backup-url"
+    return ""
