@@ -44,6 +44,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import save_address_space
 from etcdpy.foundation.metrics.process import process_families
+from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server import backup_settings, force_flag
@@ -85,6 +86,7 @@ if TYPE_CHECKING:
     from etcdpy.net.srv_records import SrvResolver
     from etcdpy.operations.audit.audit import Audit
     from etcdpy.operations.backup.archiver.service import Backup
+    from etcdpy.operations.doctor.member_certificates import MemberCertificates
     from etcdpy.operations.tracing.tracing import Tracing
     from etcdpy.state.cluster.bootstrap import Cluster
 
@@ -184,6 +186,7 @@ class Server:
         self._lost_protections = list(backup_settings.lost_protections(config, self.member.state.backend))
         for flag in self._lost_protections:
             log.warn(backup_settings.WARNINGS[flag])
+        self._certificates = _member_certificates(config)
         self.lock = -1
         self.root_password = ""
         self.is_founder = not config.is_joining
@@ -356,6 +359,8 @@ class Server:
             yield backup_settings.protection_family(lost)
         if self._audit is not None:
             yield from self._audit.families()
+        if self._certificates is not None:
+            yield self._certificates.family()
         yield from process_families()
 
     async def _check_data(self) -> None:
@@ -453,6 +458,8 @@ async def start(
     if config.enable_distributed_tracing:
         _tracing_type()
         log.info("distributed tracing setup enabled")
+    if has_slow_checksums():
+        log.warn(SLOW_CHECKSUMS)
     backup = _backup(config, log)
     bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
@@ -643,6 +650,14 @@ def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
     from etcdpy.api.peer.tls import PeerTls
 
     return PeerTls(config, log)
+
+
+def _member_certificates(config: Config) -> MemberCertificates | None:
+    if not (config.cert_file or config.peer_cert_file):
+        return None
+    from etcdpy.operations.doctor.member_certificates import MemberCertificates  # imports `cryptography`
+
+    return MemberCertificates(config)
 
 
 def _backup(config: Config, log: Logger) -> Backup | None:
