@@ -18,6 +18,7 @@ from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
 if not is_unix():
     raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
 
+from etcdpy.commands.commandline.programs import find_program
 from etcdpy.config import help as config_help
 from etcdpy.config import validation as config_rules
 from etcdpy.config.logs.line_queue import flush_all
@@ -60,6 +61,8 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
 def run_command(arguments: list[str], root_password: str) -> int:
     if arguments and arguments[0] in SUBCOMMANDS:
         return run_proxy(arguments[0], arguments[1:])
+    if elsewhere := find_program(arguments):
+        return exit_with_message(elsewhere, EXIT_BAD_SETTINGS)
     messages: list[DeferredLog] = []
     is_check = False
     try:
