@@ -62,18 +62,6 @@ def parse_metrics(text: str) -> Metrics:
     if "server_id" not in labels_of("etcd_server_id"):
         raise ValueError("they are not those of a member")
     peers = {one.get("To", "") for one, _ in series[f"{_ROUND_TRIPS}_sum"]}
-    backup = Backup(
-        unarchived_age_s=value(_UNARCHIVED_AGE),
-        archived_revision=int(value("etcdpy_backup_archived_revision")),
-        is_uploader=value("etcdpy_backup_uploader") > 0,
-        is_upload_failing=value("etcdpy_backup_upload_failing") > 0,
-        gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
-        pruning_failures=int(value("etcdpy_backup_pruning_failures")),
-        is_damaged=value("etcdpy_backup_damaged") > 0,
-        damage_found_at=value("etcdpy_backup_last_damage_timestamp_seconds") or None,
-        checked_at=value("etcdpy_backup_last_check_timestamp_seconds") or None,
-        read_at=value("etcdpy_backup_last_full_read_timestamp_seconds") or None,
-    )
     sizes = {one.get("volume", ""): int(size) for one, size in series["etcdpy_volume_size_bytes"]}
     available = {one.get("volume", ""): int(free) for one, free in series["etcdpy_volume_available_bytes"]}
     return Metrics(
@@ -111,7 +99,7 @@ def parse_metrics(text: str) -> Metrics:
         lost_backup_flags=tuple(
             one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
         ),
-        backup=backup if series[_UNARCHIVED_AGE] else None,
+        backup=_backup(value) if series[_UNARCHIVED_AGE] else None,
         integrity=_integrity(value, series),
     )
 
@@ -121,6 +109,21 @@ def _parse_labels(text: str) -> dict[str, str]:
         return "\n" if found[1] == "n" else found[1]
 
     return {name: _ESCAPE.sub(unescape, value) for name, value in _LABEL.findall(text)}
+
+
+def _backup(value: Callable[[str], float]) -> Backup:
+    return Backup(
+        unarchived_age_s=value(_UNARCHIVED_AGE),
+        archived_revision=int(value("etcdpy_backup_archived_revision")),
+        is_uploader=value("etcdpy_backup_uploader") > 0,
+        is_upload_failing=value("etcdpy_backup_upload_failing") > 0,
+        gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
+        pruning_failures=int(value("etcdpy_backup_pruning_failures")),
+        is_damaged=value("etcdpy_backup_damaged") > 0,
+        damage_found_at=value("etcdpy_backup_last_damage_timestamp_seconds") or None,
+        checked_at=value("etcdpy_backup_last_check_timestamp_seconds") or None,
+        read_at=value("etcdpy_backup_last_full_read_timestamp_seconds") or None,
+    )
 
 
 def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) -> Integrity:
