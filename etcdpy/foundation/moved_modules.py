@@ -36,6 +36,11 @@ MOVED: Final = {
             ("response_encoding", "etcdpy.proto.wire.responses"),
         )
     },
+    **{
+        f"{package}.rollback.{name}": f"etcdpy.commands.ctl.changes.{name}"
+        for package in ("etcdpy.ctl", "etcdpy.commands.ctl")
+        for name in ("history", "limits", "plan", "plan_watch", "writer")
+    },
     **_into("net", "http1 http2 srv_records tls"),
     **_into("config", "logs process"),
     **_into("state", "auth cluster lease mvcc usage"),

@@ -10,9 +10,9 @@ from etcdpy.client.errors import TEXT_COMPACTED, Code, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import mirror, watch_backlog
+from etcdpy.commands.ctl.changes import limits
 from etcdpy.commands.ctl.client import CommandClient, open_client
 from etcdpy.commands.ctl.main import ROOT, main
-from etcdpy.commands.ctl.rollback import limits
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.servers import Servers

@@ -8,10 +8,10 @@ import signal
 from etcdpy.client import rpcs
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl import streams
+from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
 from etcdpy.commands.ctl.main import main
-from etcdpy.commands.ctl.rollback import writer
 from etcdpy.proto import rpc_pb2 as pb
 
 # A single etcd waits for an election timeout before it serves.

@@ -20,10 +20,10 @@ from etcdpy.client.settings import Settings
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import client as ctl_client
 from etcdpy.commands.ctl import streams
+from etcdpy.commands.ctl.changes import plan_watch, steps, writer
+from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.main import ROOT
-from etcdpy.commands.ctl.rollback import command, plan_watch, writer
-from etcdpy.commands.ctl.rollback.history import History, Selection
-from etcdpy.commands.ctl.rollback.limits import Limits
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
@@ -80,11 +80,11 @@ def scene(served, capfd, monkeypatch):
 def answer(monkeypatch):
     """Makes standard input a terminal. Returns a function that types an answer; `meanwhile` runs first."""
     ours, theirs = pty.openpty()
-    read_line = command.read_line
+    read_line = steps.read_line
 
     def type_line(line, meanwhile=lambda: None):
         os.write(ours, line)
-        monkeypatch.setattr(command, "read_line", lambda: (meanwhile(), read_line())[1])
+        monkeypatch.setattr(steps, "read_line", lambda: (meanwhile(), read_line())[1])
 
     with open(theirs) as terminal, open(ours):
         monkeypatch.setattr(sys, "stdin", terminal)
@@ -190,7 +190,7 @@ def test_a_member_with_lower_limits_and_a_key_that_fits_no_transaction(scene, mo
     long_key = "k" * (REQUEST_BYTES * 2 // 3)
     then = scene.put(TWELVE | {long_key: "old"})
     scene.clear()
-    monkeypatch.setattr(command, "find_limits", lambda *_: Limits(100, 1 << 20))
+    monkeypatch.setattr(steps, "find_limits", lambda *_: Limits(100, 1 << 20))
     assert scene.json(then, "--yes", code=1)["keys"] == {"created": list(TWELVE), "too_large": [long_key]}
     assert "--max-request-bytes" in scene.errors
 
@@ -341,7 +341,7 @@ def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, mon
     monkeypatch.setattr(streams, "BidirectionalStream", open_late)
     monkeypatch.setattr(plan_watch.PlanWatch, "__exit__", end_early)
     assert scene.json(scene.put(a="old"), "--yes")["transactions"] == 0
-    assert "rollback-watch" not in [thread.name for thread in threading.enumerate()]
+    assert "plan-watch" not in [thread.name for thread in threading.enumerate()]
     assert len(streams_opened) == 1
 
 
@@ -464,7 +464,7 @@ def test_permissions_are_checked_before_the_first_write(scene):
     ],
 )
 def test_invalid_command_lines_need_no_connection(line, text, capfd, monkeypatch):
-    monkeypatch.setattr(command, "open_client", None)
+    monkeypatch.setattr(steps, "open_client", None)
     scene = Scene("", None, "", capfd, monkeypatch)
     scene.run("rollback", *shlex.split(line), "--yes", code=128)
     assert text in scene.errors

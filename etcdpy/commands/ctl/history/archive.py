@@ -23,8 +23,8 @@ from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.history.cluster import ClusterChanges
-    from etcdpy.commands.ctl.rollback.history import History
     from etcdpy.operations.backup.authors import Author
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest, Mark

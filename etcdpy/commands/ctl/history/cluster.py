@@ -29,7 +29,7 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.commands.ctl.rollback.history import History
+    from etcdpy.commands.ctl.changes.history import History
 
 # The number of revisions in the first search, and its growth from one search to the next.
 FIRST_REVISIONS: Final = 256

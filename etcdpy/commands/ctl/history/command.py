@@ -7,10 +7,10 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import CompactedError
+from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.client import command_errors, open_client
 from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import show_history
-from etcdpy.commands.ctl.rollback.history import History
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
 
 if TYPE_CHECKING:

@@ -31,8 +31,8 @@ from etcdpy.state.cluster.version import BadVersion, Version
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
 
+    from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.rollback.history import History
     from etcdpy.proto.kv_pb2 import Event
 
 # Interval between progress requests. They are repeated because a server ignores them while a watch lags.

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.rollback.history import History
+    from etcdpy.commands.ctl.changes.history import History
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.replay import Replay
     from etcdpy.state.mvcc import Store

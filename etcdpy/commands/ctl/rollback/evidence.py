@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, PermissionDenied
-from etcdpy.commands.ctl.rollback.history import History, Selection, side_by_side
+from etcdpy.commands.ctl.changes.history import History, Selection, side_by_side
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.help_texts import NAME
-from etcdpy.commands.ctl.rollback.history import Selection
 from etcdpy.commands.ctl.usage import connection_flags
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.text_input import text_bytes, unwrap

@@ -1,4 +1,4 @@
-"""Watches all writes after the baseline and records them in the rollback plan.
+"""Watches all writes after the baseline and records them in the plan.
 
 A transaction's comparison detects every change to a key, with one exception: a key that was created and then
 deleted looks as if it never existed. Only a watch detects that case. The watch also reveals what an
@@ -21,8 +21,8 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from etcdpy.commands.ctl.rollback.history import History
-    from etcdpy.commands.ctl.rollback.plan import Change, Plan
+    from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.changes.plan import Change, Plan
     from etcdpy.proto.kv_pb2 import Event
 
 # Interval between progress requests. We repeat them because the server ignores them while the watch lags.
@@ -38,7 +38,7 @@ LARGE_CHANGES_BYTES_MAX: Final = 64 << 20
 
 
 class Attempt:
-    """An unanswered rollback transaction, and the writes to its keys that the watch has reported.
+    """An unanswered transaction, and the writes to its keys that the watch has reported.
 
     Attributes:
         first_writes: the revision of the first reported write to each key.
@@ -91,7 +91,7 @@ class PlanWatch:
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
-        self._watcher = threading.Thread(target=self._run, name="rollback-watch", daemon=True)
+        self._watcher = threading.Thread(target=self._run, name="plan-watch", daemon=True)
 
     def __enter__(self) -> Self:
         self._watcher.start()

@@ -20,10 +20,10 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from etcdpy.commands.ctl.rollback.history import History
-    from etcdpy.commands.ctl.rollback.plan import Plan
+    from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.changes.plan import Plan
 
-# Largest rollback (operations and bytes) that is attempted as a single transaction.
+# Largest plan (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096
 SINGLE_BYTES_MAX: Final = 8 << 20
 # Size limit per transaction when several are needed, so that other clients' writes are not delayed for long.

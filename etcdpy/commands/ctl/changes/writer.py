@@ -15,18 +15,18 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
 from etcdpy.client.transport.retry import exceeds_limit
-from etcdpy.commands.ctl.rollback.limits import Limits
-from etcdpy.commands.ctl.rollback.plan import Change, KeyState, WriteKind
-from etcdpy.commands.ctl.rollback.plan_watch import Attempt
+from etcdpy.commands.ctl.changes.limits import Limits
+from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
+from etcdpy.commands.ctl.changes.plan_watch import Attempt
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
     from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.rollback.plan import Plan
-    from etcdpy.commands.ctl.rollback.plan_watch import PlanWatch
 
 # Maximum number of consecutive failures. Together, the pauses between them outlast a leader election.
 FAILURES_MAX: Final = 8
@@ -127,7 +127,7 @@ class PlanWriter:
             self._watch.attempts.remove(attempt)
 
     def _retry(self, work: Callable[[], None]) -> None:
-        """Retry `work` on errors. Unlike client retries, the failure limit spans the whole rollback."""
+        """Retry `work` on errors. Unlike client retries, the failure limit spans the whole plan."""
         while True:
             try:
                 work()

@@ -1,4 +1,4 @@
-"""The changes that a rollback has to make, and the state of each change.
+"""The changes that lead from the baseline to the target, and the state of each change.
 
 The changes are stored in a temporary SQLite database, so that memory use stays constant and a later
 compaction cannot remove the old values. The database file is private and is deleted when the process exits.
@@ -28,7 +28,7 @@ _SCHEMA: Final = """
 
 
 class WriteKind(IntEnum):
-    """The kind of write that restores a key."""
+    """The kind of write that gives a key its target state."""
 
     CREATE = 0
     CHANGE = 1
@@ -37,7 +37,7 @@ class WriteKind(IntEnum):
 
 
 class KeyState(IntEnum):
-    """The status of a key in the rollback."""
+    """The status of a key in the plan."""
 
     PENDING = 0
     RESTORED = 1

@@ -1,0 +1,13 @@
+"""Brings keys into a wanted state with new writes, for `rollback` and `apply`.
+
+The *target* is the wanted state: an earlier revision, or a file. The *baseline* is the cluster's revision
+that the target is compared with; keys modified after the baseline are skipped.
+
+    steps           preview, confirm and write; read it first
+    history         reads keys from the cluster at a revision
+    plan            stores the differences between target and baseline
+    plan_watch      tracks all changes after the baseline
+    limits          probes the server's limits, and splits the differences into transactions
+    writer          sends the transactions
+    report          prints the preview and the result
+"""
