@@ -59,7 +59,7 @@ GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 # The lines in the list of commands that etcdctl does not have.
 ADDED_COMMAND = re.compile(
     r"^  (doctor +Diagnoses|usage +Shows what|rollback +Restores a key|backup +Manages the"
-    r"|history +Lists the changes) .*\n",
+    r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,
 )
 # The parts of a help page that etcdpyctl words differently.

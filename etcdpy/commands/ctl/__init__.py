@@ -13,6 +13,7 @@ mirror_writer           merges the writes of `make-mirror`; `watch_backlog` coll
 alarm, check, snapshot  the commands of the same names
 usage, doctor           etcdpy's reports; `usage_text` and `doctor_text` format them
 backup, rollback/       etcdpy's `backup now` and `rollback`
+files/, listing         etcdpy's `dump` and `apply`; `ls`
 changes/                previews and writes the changes of `rollback` and `apply`
 history/                etcdpy's `history`
 deprecated              commands that have moved to `etcdpyutl`

@@ -288,6 +288,35 @@ ROLLBACK: Final = _command(
     title=KEYS,
     is_addition=True,
 )
+LS: Final = _command(
+    "ls [prefix]",
+    "Lists one level of keys and folders",
+    "listing.list_level",
+    long=help_texts.LS,
+    example=help_texts.LS_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
+DUMP: Final = _command(
+    "dump <prefix>",
+    "Prints the keys with a prefix as YAML or JSON",
+    "files.dump.dump",
+    flags.DUMP,
+    long=help_texts.DUMP,
+    example=help_texts.DUMP_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
+APPLY: Final = _command(
+    "apply <file>",
+    "Writes the keys of a YAML or JSON file that differ from the cluster's",
+    "files.apply.apply",
+    flags.APPLY,
+    long=help_texts.APPLY,
+    example=help_texts.APPLY_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
 
 # The commands are in etcdctl's order, which determines the order of suggestions for a mistyped name.
 ROOT: Final = Command(
@@ -336,6 +365,9 @@ ROOT: Final = Command(
         ),
         HISTORY,
         ROLLBACK,
+        LS,
+        DUMP,
+        APPLY,
         ALARM,
         _command(
             "defrag",

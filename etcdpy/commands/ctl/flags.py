@@ -216,14 +216,27 @@ HISTORY: Final = (
     Flag("since", "", "Earliest time (2026-12-24T18:00:00Z) or age (10m) to show; needs --from-backup"),
     *ARCHIVE,
 )
+CONFIRMATION: Final = (
+    Flag("dry-run", False, "Show the changes without making them"),
+    Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
+)
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
     Flag("to-rev", 0, "Revision to roll back to"),
     Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
     *ARCHIVE,
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
-    Flag("dry-run", False, "Show the changes without making them"),
-    Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
+    *CONFIRMATION,
+)
+DUMP: Final = (Flag("rev", 0, "Revision to read (default: current revision)"),)
+APPLY: Final = (
+    Flag("diff", False, "Show how the values differ"),
+    Flag("prune", False, "Delete the keys under the prefix that the file lacks"),
+    Flag("create-only", False, "Create missing keys, and keep the values of the others"),
+    Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
+    Flag("atomic", False, "Make all changes in one transaction, or none"),
+    Flag("check", False, "Write nothing, and exit with 6 if the keys differ from the file"),
+    *CONFIRMATION,
 )
 USAGE: Final = (
     Flag("depth", 2, "Number of levels below the prefix to show"),

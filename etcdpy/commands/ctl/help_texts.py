@@ -115,6 +115,35 @@ ROLLBACK_EXAMPLES: Final = f"""  # Undo a deletion made at revision 1043
   # Preview a rollback to a point in time that the cluster has already compacted
   {NAME} rollback /app/ --prefix --from-backup=file:///backup --to-time=2026-12-24T18:00:00Z --dry-run"""
 
+LS: Final = """Lists the keys with a prefix, each up to the next / after the prefix.
+
+A line that ends with / is a folder, and stands for all keys that begin with it."""
+
+LS_EXAMPLES: Final = f"""  # List the keys and folders in /app/
+  {NAME} ls /app/"""
+
+DUMP: Final = """Prints the keys with a prefix as YAML, or as JSON with -w json, for the command apply.
+
+All keys are read at one revision. Keys with leases are left out. The output contains the values, including
+any secrets. It is not a backup, because it has no users, leases or revisions."""
+
+DUMP_EXAMPLES: Final = f"""  # Save the keys under /app/
+  {NAME} dump /app/ > app.yaml"""
+
+APPLY: Final = """Writes the keys of a file that differ from the cluster's. The file - is standard input.
+
+The file has the YAML or JSON format of the command dump, and at most 256 MiB. The command lists the changes
+and asks for confirmation. It ends with the command that undoes them.
+
+Keys with leases are skipped. A key that another client changes meanwhile is skipped too, and the exit code is
+then 1. A large change needs several transactions; if it is interrupted, run the command again."""
+
+APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
+  {NAME} apply app.yaml --prune --diff
+
+  # Copy a prefix
+  {NAME} dump /staging/ | {NAME} apply - --dest-prefix=/production/ --yes"""
+
 CHECK_DATASCALE: Final = """Writes keys and prints how much memory the server needs for them.
 
 Memory use is measured at the first endpoint."""

@@ -46,7 +46,7 @@ def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequenc
             last = response.kvs[-1].key
             start = last + b"\0"
             if response.count > RANGE_KEYS_MAX:
-                shared = _shared_length(response.kvs[0].key, last)
+                shared = shared_length(response.kvs[0].key, last)
                 width = min(max(shared, width + 1), len(last), NAME_BYTES_MAX)
         elif end == final_end:
             return
@@ -54,6 +54,6 @@ def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequenc
             start, width = end, width - 1
 
 
-def _shared_length(first: bytes, last: bytes) -> int:
+def shared_length(first: bytes, last: bytes) -> int:
     """Return the length of the common prefix of two keys, of which `first` does not sort after `last`."""
     return next((index for index, byte in enumerate(first) if byte != last[index]), len(first))

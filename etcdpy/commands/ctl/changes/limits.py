@@ -15,13 +15,14 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, PermissionDenied
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.retry import exceeds_limit
+from etcdpy.commands.ctl.changes.plan import transaction
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.changes.plan import Change, Plan
 
 # Largest plan (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096
@@ -79,6 +80,20 @@ def find_limits(history: History, plan: Plan) -> Limits:
     while size and is_too_large(size):
         size //= 2
     return Limits(operations, size)
+
+
+def find_oversized_change(history: History, plan: Plan, limits: Limits) -> Change | None:
+    """Return the largest pending change if the server would refuse it even alone. Raises EtcdError."""
+    change = plan.largest_pending()
+    if change is None or change.size <= limits.size:
+        return None
+    # Pad a deletion to the size of the real transaction, so that a value just below the limit is accepted.
+    probe = pb.TxnRequest(
+        compare=[_never(change.key)], success=[_deletion(change.key, bytes(len(change.value)))]
+    )
+    length = max(len(change.value) + transaction([change]).ByteSize() - probe.ByteSize(), 0)
+    probe.success[0].request_delete_range.range_end = change.key.ljust(length, b"\0")[:length]
+    return None if _fits(history, probe) else change
 
 
 def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | None:

@@ -10,10 +10,11 @@ import sqlite3
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from etcdpy.proto.kv_pb2 import KeyValue
 
@@ -46,6 +47,8 @@ class KeyState(IntEnum):
     """The key's last write after the baseline did not restore its target state."""
     LEASED = 3
     TOO_LARGE = 4
+    KEPT = 5
+    """The key exists with another value, and the command only creates keys."""
 
 
 class Change(NamedTuple):
@@ -84,8 +87,13 @@ class Plan:
         else:
             return
         value = b"" if then is None else then.value
+        self._insert(key, action, state, 0 if now is None else now.mod_revision, value)
+
+    def _insert(
+        self, key: bytes, action: WriteKind, state: KeyState, mod_revision: int = 0, value: bytes = b""
+    ) -> None:
         size = OVERHEAD_BYTES + 2 * len(key) + len(value)
-        row = (int(action), int(state), 0 if now is None else now.mod_revision, size, key)
+        row = (int(action), int(state), mod_revision, size, key)
         added = self._database.execute("INSERT INTO changes VALUES (NULL, ?, ?, ?, ?, ?)", row)
         self._database.execute("INSERT INTO old_values VALUES (?, ?)", (added.lastrowid, value))
 
@@ -114,6 +122,12 @@ class Plan:
         for number, key, action, *rest in self._database.execute(query, (first_id, int(KeyState.PENDING))):
             yield Change(number, key, WriteKind(action), *rest)
 
+    def largest_pending(self) -> Change | None:
+        """Return the pending change with the largest encoded size, or None if no change is pending."""
+        query = "SELECT id FROM changes WHERE state = ? ORDER BY size DESC LIMIT 1"
+        row = self._database.execute(query, (int(KeyState.PENDING),)).fetchone()
+        return None if row is None else next(self.pending(row[0]))
+
     def pending_sizes(self) -> Iterator[int]:
         """Yield the encoded size of each pending change."""
         query = "SELECT size FROM changes WHERE state = ? ORDER BY id"
@@ -134,3 +148,16 @@ class Plan:
         """Return the number of keys in the given state, optionally filtered by `action`."""
         query = "SELECT count(*) FROM changes WHERE state = ? AND action = coalesce(?, action)"
         return int(self._database.execute(query, (state, action)).fetchone()[0])
+
+
+def transaction(changes: Sequence[Change]) -> pb.TxnRequest:
+    """Return a transaction that makes the changes, unless one of their keys has been written since."""
+    request = pb.TxnRequest()
+    for change in changes:
+        request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=change.mod_revision)
+        operation = request.success.add()
+        if change.action is WriteKind.DELETE:
+            operation.request_delete_range.key = change.key
+        else:
+            operation.request_put.key, operation.request_put.value = change.key, change.value
+    return request

@@ -59,7 +59,7 @@ class PlanReport(ABC):
         """Yield the first lines of the preview's summary. `work` has the numbers of writes."""
 
     @abstractmethod
-    def _json_head(self, status: str, counts: Mapping[str, object]) -> Mapping[str, object]:
+    def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         """Return the JSON fields that precede the lists of keys. They include both arguments."""
 
     @property
@@ -91,9 +91,8 @@ class PlanReport(ABC):
 
     def _summary(self, transactions: int) -> Iterator[str]:
         counts = [f"{self.plan.count(KeyState.PENDING, one):,} to {mark}" for one, mark in WRITES.items()]
-        yield from self._headlines(
-            ", ".join(counts) if self.plan.count(KeyState.PENDING) else "nothing to do"
-        )
+        has_work = self.plan.count(KeyState.PENDING) > 0
+        yield from self._headlines(", ".join(counts) if has_work else "nothing to do")
         if restored := self.plan.count(KeyState.RESTORED):
             yield f"Already {self.done.lower()}: {count_text(restored, 'key')}."
         yield from self._skips(self.skips)

@@ -16,10 +16,9 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
 from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.ctl.changes.limits import Limits
-from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
+from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind, transaction
 from etcdpy.commands.ctl.changes.plan_watch import Attempt
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
-from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -35,16 +34,22 @@ FAILURES_MAX: Final = 8
 class PlanWriter:
     """Sends one transaction at a time and uses the watch to determine the outcome for each key.
 
+    Args:
+        is_atomic: send nothing unless one transaction can bring all keys into their target state.
+
     Attributes:
         revisions: the revisions of the applied transactions.
     """
 
-    def __init__(self, client: CommandClient, plan: Plan, watch: PlanWatch, limits: Limits) -> None:
+    def __init__(
+        self, client: CommandClient, plan: Plan, watch: PlanWatch, limits: Limits, *, is_atomic: bool = False
+    ) -> None:
         self.revisions: set[int] = set()
         self._client = client
         self._plan = plan
         self._watch = watch
         self._limits = limits
+        self._is_atomic = is_atomic
         self._first_id = 0
         self._failures = 0
 
@@ -59,7 +64,7 @@ class PlanWriter:
             return None
         self._watch.check()
         try:
-            response = self._client.try_call(rpcs.TXN, _transaction(changes))
+            response = self._client.try_call(rpcs.TXN, transaction(changes))
         except EtcdError as error:
             self._handle_error(error, attempt, changes)
             return 0
@@ -74,6 +79,10 @@ class PlanWriter:
     def _next_changes(self) -> list[Change]:
         pending, measured = tee(self._plan.pending(self._first_id))
         changes = list(islice(pending, next(self._limits.divide(change.size for change in measured), 0)))
+        if self._is_atomic and (
+            self._plan.count(KeyState.MODIFIED) or len(changes) < self._plan.count(KeyState.PENDING)
+        ):
+            return []
         if changes:
             self._first_id = changes[0].id
         return changes
@@ -113,7 +122,7 @@ class PlanWriter:
                 self._delete_again(key, revision)
 
     def _delete_again(self, key: bytes, revision: int) -> None:
-        request = _transaction([Change(0, key, WriteKind.DELETE, revision, 0, b"")])
+        request = transaction([Change(0, key, WriteKind.DELETE, revision, 0, b"")])
 
         def delete() -> None:
             response = self._client.try_call(rpcs.TXN, request)
@@ -142,15 +151,3 @@ class PlanWriter:
         if not may_pass or isinstance(error, NoSpace) or self._failures >= FAILURES_MAX:
             raise error
         time.sleep(RETRY_SECONDS * (self._failures - 1))
-
-
-def _transaction(changes: Sequence[Change]) -> pb.TxnRequest:
-    request = pb.TxnRequest()
-    for change in changes:
-        request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=change.mod_revision)
-        operation = request.success.add()
-        if change.action is WriteKind.DELETE:
-            operation.request_delete_range.key = change.key
-        else:
-            operation.request_put.key, operation.request_put.value = change.key, change.value
-    return request

@@ -34,7 +34,7 @@ class RollbackReport(PlanReport):
         yield from self.target.notes
         yield f"Back to revision {self.target.revision}: {work}."
 
-    def _json_head(self, status: str, counts: Mapping[str, object]) -> Mapping[str, object]:
+    def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         return {
             "status": status,
             "to_revision": self.target.revision,

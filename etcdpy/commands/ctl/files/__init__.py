@@ -1,0 +1,13 @@
+"""`etcdpyctl dump` and `apply`, which keep the keys of a prefix in a YAML or JSON file.
+
+`apply` is `rollback` with a file as its target. The package `changes` makes the writes of both.
+
+    dump            reads a prefix at one revision, and prints it
+    yaml_output     the YAML form of a dump; `json_output` has the JSON form, and `output` what they share
+    apply           compares, and runs the steps; read it first
+    request         validates the command line of `apply`
+    key_file        reads and validates a file, from the `tokens` of `yaml_input` or `json_input`
+    file_plan       the differences between file and cluster, and the writes that contradict the file
+    report          the wording of the preview and the result; `diff` compares two values
+    prefixes        warns about a prefix that covers more keys than it seems to
+"""

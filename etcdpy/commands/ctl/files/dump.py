@@ -1,0 +1,137 @@
+"""Runs `dump`: reads a prefix at one revision, and prints it only when all of it has been read."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing, redirect_stdout
+from tempfile import SpooledTemporaryFile
+from typing import IO, TYPE_CHECKING, Final
+
+from etcdpy.client.errors import CompactedError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
+from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes.report import count_text
+from etcdpy.commands.ctl.client import command_errors, open_client
+from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
+from etcdpy.commands.ctl.files.key_file import FILE_BYTES_MAX
+from etcdpy.commands.ctl.files.output import as_base64, as_text
+from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
+from etcdpy.commands.ctl.files.yaml_output import yaml_parts
+from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.usage import ScanProgress
+from etcdpy.foundation.text_input import text_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.files.output import Fields
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+# Maximum number of revisions to try if compactions keep removing the one that is being read.
+ATTEMPTS_MAX: Final = 3
+# A larger dump is kept in a private temporary file.
+MEMORY_BYTES_MAX: Final = 16 << 20
+_WRITE_BYTES: Final = 1 << 20
+
+
+def dump(arguments: Sequence[str], options: Options) -> None:
+    """Print the keys with a prefix as YAML or JSON."""
+    check_argument_count(arguments, 1, "dump command needs one argument: a prefix, or '' for all keys")
+    if options.number("rev") < 0:
+        raise CommandError("--rev must be a revision, 1 or higher", EXIT_BAD_ARGUMENTS)
+    prefix = text_bytes(arguments[0])
+    with redirect_stdout(sys.stderr):  # keeps the password prompt out of the file
+        client = open_client(options)
+    with closing(client), _temporary_file() as text:
+        client.printer.require_format("simple", "json")
+        warn_about_open_end(prefix)
+        try:
+            with command_errors():
+                leased = _read(
+                    History(client, Selection(prefix, is_prefix=True)), options.number("rev"), text
+                )
+            size = text.tell()
+            text.seek(0)
+            while part := text.read(_WRITE_BYTES):
+                write(part)
+        except OSError as error:
+            problem = f"cannot keep the dump in a temporary file: {error.strerror}"
+            raise CommandError(f"{problem}; set TMPDIR to a directory with space") from error
+    if leased:
+        sys.stderr.write(f"Left out, because of a lease: {count_text(leased, 'key')}.\n")
+    if size > FILE_BYTES_MAX:
+        sys.stderr.write(f"Warning: `apply` reads at most {FILE_BYTES_MAX >> 20} MiB; dump longer prefixes\n")
+
+
+def _temporary_file() -> IO[bytes]:
+    return SpooledTemporaryFile(MEMORY_BYTES_MAX)
+
+
+def _read(history: History, chosen: int, text: IO[bytes]) -> int:
+    """Store the dump of the revision `chosen`, or of the newest for 0. Return the number of leased keys."""
+    for _ in range(ATTEMPTS_MAX):
+        current = history.header().revision
+        if chosen > current:
+            raise CommandError(f"--rev={chosen} is a future revision; the cluster is at {current}")
+        try:
+            return _store(history, chosen or current, text)
+        except CompactedError:
+            if chosen:
+                oldest = f"the oldest available revision is {history.oldest_revision()}"
+                raise CommandError(f"revision {chosen} has been compacted; {oldest}") from None
+            text.seek(0)
+            text.truncate()
+    raise CommandError(
+        f"the cluster has compacted the revision that was being read, {ATTEMPTS_MAX} times; "
+        "dump longer prefixes, or let the cluster keep more history"
+    )
+
+
+def _store(history: History, revision: int, text: IO[bytes]) -> int:
+    prefix = history.selection.key
+    with ScanProgress("keys read") as progress, _temporary_file() as deferred:
+        entries = _Entries(prefix, deferred, progress.advance)
+        fields = entries.fields(history.pairs(revision))
+        if history.client.printer.format != "json":
+            parts = yaml_parts(prefix, fields)
+        elif sys.stdout.isatty():
+            parts = map(escape_for_terminal, json_parts(prefix, fields))
+        else:
+            parts = json_parts(prefix, fields)
+        for part in parts:
+            text.write(part.encode())
+    return entries.leased
+
+
+class _Entries:
+    """Divides keys between the two maps of a dump. Those of the second map wait in the file `deferred`."""
+
+    def __init__(self, prefix: bytes, deferred: IO[bytes], advance: Callable[[int], None]) -> None:
+        self.leased = 0
+        self._prefix = prefix
+        self._deferred = deferred
+        self._advance = advance
+
+    def fields(self, pairs: Iterable[KeyValue]) -> Fields:
+        """Yield the maps. The entries of the first must be consumed before the second is requested."""
+        yield "keys", self._text_entries(pairs)
+        if self._deferred.tell():
+            yield "base64_keys", self._deferred_entries()
+
+    def _text_entries(self, pairs: Iterable[KeyValue]) -> Iterator[tuple[str, bytes]]:
+        for pair in pairs:
+            self._advance(1)
+            name = pair.key.removeprefix(self._prefix)
+            if pair.lease:
+                self.leased += 1
+            elif (text := as_text(name)) is not None:
+                yield text, pair.value
+            else:
+                self._deferred.write(f"{as_base64(name)} {pair.value.hex()}\n".encode())
+
+    def _deferred_entries(self) -> Iterator[tuple[str, bytes]]:
+        self._deferred.seek(0)
+        for line in self._deferred:
+            name, _, value = line.decode().partition(" ")
+            yield name, bytes.fromhex(value)

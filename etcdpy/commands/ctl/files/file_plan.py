@@ -1,0 +1,115 @@
+"""The plan of `apply`: the differences between a file and the cluster."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.ctl.changes.history import side_by_side
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
+from etcdpy.proto.kv_pb2 import Event, KeyValue
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping
+
+
+@dataclass(frozen=True, slots=True)
+class FileTarget:
+    """The state that `apply` brings about.
+
+    Attributes:
+        values: the file's values by name. A key is the prefix followed by a name.
+        prunes: whether keys that the file lacks are deleted.
+        only_creates: whether keys that exist keep their values.
+    """
+
+    prefix: bytes
+    values: Mapping[bytes, bytes]
+    prunes: bool
+    only_creates: bool
+
+    def value_of(self, key: bytes) -> bytes | None:
+        """Return the file's value for a key under the prefix, or None."""
+        return self.values.get(key.removeprefix(self.prefix))
+
+
+class FilePlan(Plan):
+    """A plan that also notices writes to keys that needed no change, because they can contradict the file.
+
+    Attributes:
+        equal: the number of keys that had the file's value at the baseline.
+    """
+
+    def __init__(self, target: FileTarget, *, keeps_replaced_values: bool) -> None:
+        super().__init__()
+        self.target = target
+        self.equal = 0
+        self._keeps_replaced_values = keeps_replaced_values
+        self._written_revisions: set[int] = set()
+        self._database.execute("CREATE TABLE replaced_values (key PRIMARY KEY, value)")
+
+    def compare(self, live: Iterable[KeyValue], advance: Callable[[int], None]) -> None:
+        """Add the differences from the baseline's keys. `advance` is called for each key of the file."""
+        target = self.target
+        wanted = (
+            KeyValue(key=target.prefix + name, value=target.values[name]) for name in sorted(target.values)
+        )
+        for key, then, now in side_by_side(wanted, live):
+            if then is not None:
+                advance(1)
+            elif not target.prunes:
+                continue
+            if now is None or now.lease:
+                self.add(key, then, now)
+            elif then is not None and then.value == now.value:
+                self.equal += 1
+            elif target.only_creates:
+                self._insert(key, WriteKind.NONE, KeyState.KEPT)
+            else:
+                self.add(key, then, now)
+                if self._keeps_replaced_values:
+                    self._database.execute("INSERT INTO replaced_values VALUES (?, ?)", (key, now.value))
+
+    def replaced_value(self, key: bytes) -> bytes | None:
+        """Return the baseline's value of a key that is to be written, if such values are kept."""
+        row = self._database.execute("SELECT value FROM replaced_values WHERE key = ?", (key,)).fetchone()
+        return None if row is None else bytes(row[0])
+
+    def has_other_writes(self, own_revisions: Collection[int]) -> bool:
+        """Return whether other clients have written between the first and the last of these revisions."""
+        first, last = min(own_revisions), max(own_revisions)
+        return any(first < one < last and one not in own_revisions for one in self._written_revisions)
+
+    def record(self, event: Event) -> bool:
+        pair = event.kv
+        if not pair.lease:
+            self._written_revisions.add(pair.mod_revision)
+        if super().record(event):
+            return True
+        row = self._database.execute(
+            "SELECT id, action, state FROM changes WHERE key = ?", (pair.key,)
+        ).fetchone()
+        is_contradiction = self._contradicts_file(event)
+        if row is None:
+            if is_contradiction:
+                self._insert(pair.key, WriteKind.NONE, KeyState.MODIFIED)
+            return False
+        number, action, state = row
+        if state == KeyState.LEASED:
+            return False
+        if is_contradiction:
+            self.set_state(number, KeyState.MODIFIED)
+        elif self.target.only_creates:
+            self.set_state(number, KeyState.KEPT)
+        elif action == WriteKind.NONE:  # this write has ended an earlier contradiction
+            self._database.execute("DELETE FROM changes WHERE id = ?", (number,))
+            self._database.execute("DELETE FROM old_values WHERE id = ?", (number,))
+        return False
+
+    def _contradicts_file(self, event: Event) -> bool:
+        value = self.target.value_of(event.kv.key)
+        if event.type == Event.DELETE:
+            return value is not None
+        if value is None:
+            return self.target.prunes and not event.kv.lease
+        return not self.target.only_creates and (event.kv.value != value or event.kv.lease != 0)

@@ -1,0 +1,104 @@
+"""Splits JSON into tokens.
+
+`json.loads` reports no line for a valid text with the wrong content. A YAML parser would change or reject
+some JSON strings, such as those with U+0085 or a surrogate pair.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, FileError, Kind, Token
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_START: Final = re.compile(r'[ \t\n]*\{[ \t\n]*"')
+_SPACE: Final = re.compile(r"[ \t\n]*")
+_LITERAL: Final = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
+_DECODER: Final = json.JSONDecoder()
+
+
+def is_json(text: str) -> bool:
+    """Return whether a text begins like a JSON object."""
+    return _START.match(text) is not None
+
+
+def json_tokens(text: str) -> Iterator[Token]:
+    """Yield the tokens of a text whose lines end with LF. Raises FileError."""
+    scanner = _Scanner(text)
+    yield from scanner.value()
+    if scanner.peek():
+        raise FileError(scanner.line, "text follows the end of the JSON object; remove it")
+
+
+class _Scanner:
+    """A recursive descent parser. It is lazy, so its consumer limits the depth."""
+
+    def __init__(self, text: str) -> None:
+        self.line = 1
+        self._text = text
+        self._position = 0
+
+    def peek(self) -> str:
+        """Skip whitespace. Return the next character, or an empty string at the end."""
+        space = _SPACE.match(self._text, self._position)
+        assert space is not None
+        self._position = space.end()
+        letter = self._text[self._position : self._position + 1]
+        if letter:  # an error at the end names the last line with text
+            self.line += space[0].count("\n")
+        return letter
+
+    def value(self) -> Iterator[Token]:
+        """Yield the tokens of the next value."""
+        letter = self.peek()
+        if letter == "{":
+            yield from self._object()
+        elif letter == '"':
+            yield self._string()
+        elif letter == "[":
+            raise FileError(self.line, LIST_PROBLEM)
+        elif literal := _LITERAL.match(self._text, self._position):
+            self._position = literal.end()
+            yield Token(Kind.TEXT, self.line, literal[0])
+        elif self._text.startswith("null", self._position):
+            raise FileError(self.line, 'null is not a value; write "" or "null", or remove the key')
+        else:
+            raise self._error("a value in double quotes")
+
+    def _object(self) -> Iterator[Token]:
+        self._take("{")
+        yield Token(Kind.MAP, self.line)
+        is_open = not self._take("}")
+        while is_open:
+            if self.peek() != '"':
+                raise self._error("a name in double quotes")
+            yield self._string()
+            if not self._take(":"):
+                raise self._error("a colon")
+            yield from self.value()
+            is_open = not self._take("}")
+            if is_open and not self._take(","):
+                raise self._error("a comma or }")
+        yield Token(Kind.END, self.line)
+
+    def _string(self) -> Token:
+        try:
+            text, self._position = _DECODER.raw_decode(self._text, self._position)
+        except json.JSONDecodeError as error:
+            problem = error.msg.removesuffix(" at").removesuffix(" starting").lower()
+            raise FileError(error.lineno, f"invalid JSON: {problem}") from None
+        return Token(Kind.TEXT, self.line, text)
+
+    def _take(self, letter: str) -> bool:
+        is_next = self.peek() == letter
+        self._position += is_next
+        return is_next
+
+    def _error(self, expected: str) -> FileError:
+        letter = self.peek()
+        cause = {"": ", but the file ends", "/": "; JSON has no comments", "#": "; JSON has no comments"}
+        return FileError(self.line, f"invalid JSON: expected {expected}{cause.get(letter, '')}")

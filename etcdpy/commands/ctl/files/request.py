@@ -1,0 +1,69 @@
+"""Validates the `apply` command line together with its file."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING
+
+from etcdpy.client.etcdctl_settings import split_user, variable_name
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_INVALID_INPUT,
+    CommandError,
+    check_argument_count,
+)
+from etcdpy.commands.ctl.files.file_plan import FileTarget
+from etcdpy.commands.ctl.files.key_file import STANDARD_INPUT, read_key_file, source_name
+from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
+from etcdpy.foundation.text_input import text_bytes
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+
+
+def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
+    """Check the command line, and return the state that it and the file describe. Raises CommandError."""
+    check_argument_count(arguments, 1, "apply command needs one argument: a file, or - for standard input")
+    path, prunes, only_creates = arguments[0], options.is_set("prune"), options.is_set("create-only")
+    if prunes and only_creates:
+        raise CommandError("--prune and --create-only cannot be set at the same time", EXIT_BAD_ARGUMENTS)
+    if path == STANDARD_INPUT:
+        _check_needs_no_input(options)
+    file, name = read_key_file(path), source_name(path)
+    prefix = text_bytes(options.text("dest-prefix")) if "dest-prefix" in options.given else file.prefix
+    if prefix is None:
+        raise CommandError(
+            f"{name}: the field prefix is missing; add it, or pass --dest-prefix", EXIT_INVALID_INPUT
+        )
+    if not prefix and file.empty_name_line:
+        problem = "the name and the prefix are both empty, and a key cannot be"
+        raise CommandError(f"{name}: line {file.empty_name_line}: {problem}", EXIT_INVALID_INPUT)
+    if prunes and not prefix:
+        raise CommandError(
+            "--prune needs a prefix; an empty one would delete all other keys", EXIT_BAD_ARGUMENTS
+        )
+    if prunes and not file.values:
+        problem = "--prune would delete the whole prefix; use `del --prefix` for that"
+        raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
+    warn_about_open_end(prefix)
+    if file.prefix and prefix and file.values and file.prefix.endswith(b"/") != prefix.endswith(b"/"):
+        first = min(file.values)
+        renaming = f"{key_label(file.prefix + first)} becomes {key_label(prefix + first)}"
+        sys.stderr.write(f"Warning: only one of the two prefixes ends with /, so {renaming}\n")
+    return FileTarget(prefix, file.values, prunes, only_creates)
+
+
+def _check_needs_no_input(options: Options) -> None:
+    """Raise CommandError if the command would have to read an answer or a password from standard input."""
+    if not any(map(options.is_set, ("yes", "dry-run", "check"))):
+        raise CommandError("`apply -` cannot ask; pass --yes, --dry-run or --check", EXIT_BAD_ARGUMENTS)
+    user, password, token = (
+        options.text(name) or os.environ.get(variable_name(name), "")
+        for name in ("user", "password", "auth-jwt-token")
+    )
+    if user and not token and split_user(user, password)[1] is None:
+        raise CommandError("`apply -` cannot ask for a password; set ETCDCTL_PASSWORD", EXIT_BAD_ARGUMENTS)

@@ -1,0 +1,88 @@
+"""Splits YAML into tokens. It uses only the parser's events, so no scalar is converted to another type."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+import yaml
+
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, FileError, Kind, Token, line_at
+from etcdpy.config.yaml_text import syntax_hint
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+# YAML forbids most of these. The parser would read U+0085, U+2028 and U+2029 as line breaks, which editors do
+# not show, and U+FEFF is left over where files were concatenated.
+_FORBIDDEN: Final = re.compile("[\0-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+# Matches `color: #fff`, which YAML reads as an empty value and a comment.
+_COMMENT_AS_VALUE: Final = re.compile(r":[ \t]+#[^\s#]")
+_QUOTE_IT: Final = "are not supported; put text that begins with {} in quotes"
+
+
+def yaml_tokens(text: str) -> Iterator[Token]:
+    """Yield the tokens of a text whose lines end with LF. Raises FileError."""
+    if found := _FORBIDDEN.search(text):
+        code = f"{ord(found[0]):04X}"
+        problem = f'the character U+{code} is not allowed; remove it, or write "\\u{code}" in double quotes'
+        raise FileError(line_at(text, found.start()), problem)
+    # Without the final newline, which some editors drop, a block at the end would have another value.
+    text = text if text.endswith("\n") else text + "\n"
+    try:
+        yield from _convert_events(text)
+    except yaml.MarkedYAMLError as error:
+        raise _syntax_error(error, text) from None
+
+
+def _convert_events(text: str) -> Iterator[Token]:
+    suspect_lines = set(_lines_with_comment_as_value(text))
+    documents = 0
+    events: Iterator[Any] = yaml.parse(text, yaml.CSafeLoader if yaml.__with_libyaml__ else yaml.SafeLoader)
+    for event in events:
+        line = event.start_mark.line + 1
+        if isinstance(event, yaml.DocumentStartEvent):
+            documents += 1
+        elif isinstance(event, yaml.MappingEndEvent):
+            yield Token(Kind.END, line)
+        elif isinstance(event, yaml.NodeEvent):
+            token = _node_token(event, line)
+            if token.kind is Kind.NOTHING and line in suspect_lines:
+                raise FileError(line, 'the value is read as a comment; put it in quotes, or write ""')
+            if documents == 1:
+                yield token
+            elif token.kind is not Kind.NOTHING:  # a `---` in the last line is harmless
+                raise FileError(line, "a second document begins here; put it into a file of its own")
+
+
+def _node_token(event: Any, line: int) -> Token:
+    if event.anchor is not None:
+        raise FileError(line, "anchors and aliases " + _QUOTE_IT.format("& or *"))
+    if event.tag is not None:
+        raise FileError(line, "tags " + _QUOTE_IT.format("!"))
+    if isinstance(event, yaml.ScalarEvent):
+        return Token(Kind.TEXT if event.value or event.style else Kind.NOTHING, line, event.value)
+    if isinstance(event, yaml.SequenceStartEvent):
+        raise FileError(line, LIST_PROBLEM)
+    return Token(Kind.MAP, line)
+
+
+def _lines_with_comment_as_value(text: str) -> Iterator[int]:
+    line, position = 1, 0
+    for found in _COMMENT_AS_VALUE.finditer(text):
+        line += text.count("\n", position, found.start())
+        position = found.start()
+        yield line
+
+
+def _syntax_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
+    problem = error.problem or "invalid YAML"
+    mark = error.problem_mark
+    # The parser notices a missing colon or closing quote only in a later line.
+    if "expected ':'" in problem or "end of stream" in problem:
+        mark = error.context_mark or mark
+    index = min(mark.line if mark else 0, text.count("\n") - 1)
+    hint = syntax_hint(text.split("\n", index + 1)[index])
+    if "end of stream" in problem:
+        hint = "close the quotes"
+    return FileError(index + 1, f"{problem}; {hint}")

@@ -1,0 +1,81 @@
+"""The command `ls`, which lists one level of keys and folders without reading the folders' contents."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing, redirect_stdout
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.keys import FIRST_KEY, prefix_end
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.ctl.client import open_client
+from etcdpy.commands.ctl.printer import Output, write
+from etcdpy.foundation.text_input import text_bytes
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.usage.labels import hex_label, key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+SEPARATOR: Final = b"/"
+# Pages grow while they bring many entries, and shrink while most of their keys lie in one folder.
+PAGE_KEYS_MIN: Final = 128
+PAGE_KEYS_MAX: Final = 4096
+
+
+def list_level(arguments: Sequence[str], options: Options) -> None:
+    """Print the keys with a prefix, each cut after the first separator that follows the prefix."""
+    if len(arguments) > 1:
+        raise CommandError("ls command accepts one prefix at most", EXIT_BAD_ARGUMENTS)
+    prefix = text_bytes(arguments[0]) if arguments else b""
+    with redirect_stdout(sys.stderr):  # keeps the password prompt out of the list
+        client = open_client(options)
+    with closing(client):
+        printer = client.printer
+        printer.require_format("simple", "json")
+        if printer.format == "json":
+            found = _as_json(prefix, list(_read_pages(client, prefix)))
+            printer.show(Output(json=lambda: found))
+            return
+        label = hex_label if printer.hex else key_label
+        for _, entries in _read_pages(client, prefix):
+            write("".join(f"{label(entry)}\n" for entry in entries))
+
+
+def _read_pages(client: CommandClient, prefix: bytes) -> Iterator[tuple[int, list[bytes]]]:
+    """Yield the entries in order, page by page, with the one revision at which all of them are read."""
+    end = prefix_end(prefix)
+    request = pb.RangeRequest(key=prefix or FIRST_KEY, range_end=end, limit=PAGE_KEYS_MIN, keys_only=True)
+    while True:
+        response = client.call(rpcs.RANGE, request)
+        request.revision = request.revision or response.header.revision
+        entries = [_entry(prefix, pair.key) for pair in response.kvs]
+        yield request.revision, list(dict.fromkeys(entries))
+        if not response.more:
+            return
+        last = entries[-1]
+        request.key = prefix_end(last) if _is_folder(prefix, last) else last + b"\0"
+        limit = request.limit // 2 if 2 * entries.count(last) > len(entries) else request.limit * 2
+        request.limit = min(max(limit, PAGE_KEYS_MIN), PAGE_KEYS_MAX)
+
+
+def _entry(prefix: bytes, key: bytes) -> bytes:
+    position = key.find(SEPARATOR, len(prefix))
+    return key if position < 0 else key[: position + len(SEPARATOR)]
+
+
+def _is_folder(prefix: bytes, entry: bytes) -> bool:
+    return entry != prefix and entry.endswith(SEPARATOR)
+
+
+def _as_json(prefix: bytes, pages: Sequence[tuple[int, list[bytes]]]) -> dict[str, object]:
+    entries = [entry for _, page in pages for entry in page]
+    return {
+        "revision": pages[0][0],
+        "folders": [entry for entry in entries if _is_folder(prefix, entry)],
+        "keys": [entry for entry in entries if not _is_folder(prefix, entry)],
+    }
