@@ -114,7 +114,7 @@ def test_dump_at_a_revision_without_leased_keys(scene):
     entries = '  "": self\n  a: |\n    x\n    y\n  b: "1"\n'
     text = f"prefix: {scene.prefix}\nkeys:\n{entries}base64_keys:\n  /w==: v\n"
     assert (scene.ctl("dump", scene.prefix, f"--rev={then}"), scene.errors) == (text, "")
-    assert scene.ctl("dump", scene.prefix) == text.replace('"1"', '"2"')
+    assert scene.ctl("dump", scene.prefix, "-wyaml") == text.replace('"1"', '"2"')
     assert scene.errors == "Left out, because of a lease: 1 key.\n"
     assert json.loads(scene.ctl("dump", "", "-wjson"))["keys"][f"{scene.prefix}b"] == "2"
     scene.ctl("dump", scene.prefix[:-1])
@@ -142,6 +142,15 @@ def test_a_compaction_during_a_dump(scene, monkeypatch):
     compactions.append(1)
     assert scene.ctl("dump", scene.prefix, f"--rev={scene.revision}", code=1) == ""
     assert f"the oldest available revision is {scene.revision}" in scene.errors
+
+
+def test_a_dump_without_temporary_space(scene, monkeypatch):
+    scene.put(TWENTY)
+    monkeypatch.setattr(dump, "MEMORY_BYTES_MAX", 10)
+    with monkeypatch.context() as patch:
+        patch.setattr("tempfile.tempdir", str(scene.file))
+        assert scene.ctl("dump", scene.prefix, code=1) == ""
+    assert "set TMPDIR" in scene.errors
 
 
 def test_preview_check_result_and_undo(scene):

@@ -143,6 +143,7 @@ def test_a_value_is_the_text_that_was_typed():
         ("", "1: the file is empty"),
         ("# note\n---\n", "1: the file is empty"),
         ("text", "1: expected the fields"),
+        ("prefix:\u00a0secret", "1: .*invisible character"),
         ("prefix: /app/\n", "1: the field keys is missing"),
         ("prefix:\nkeys: {}\n", "1: the prefix is missing"),
         ("keys:\n  a:b\n", "2: keys must be a map"),
@@ -173,7 +174,8 @@ def test_a_value_is_the_text_that_was_typed():
         (HEAD + '  c: "\\ud800"\n', "4: "),
         *((HEAD + f'  c: "x{one}y"\n', f"4: the character U.{ord(one):04X}") for one in "\0\x85\u2028\ufeff"),
         (HEAD + "  c: secret\udcfc\n", "4: the text is not valid UTF-8"),
-        (JSON_HEAD + '"a": "secret",\n}}', "5: invalid JSON: expected a name"),
+        (JSON_HEAD + '"a": "secret",\n}}', "5: invalid JSON: remove the comma"),
+        (JSON_HEAD + "a: secret}}", "4: invalid JSON: expected a name"),
         (JSON_HEAD + '"a": "secret"\n"b": ""}}', "5: invalid JSON: expected a comma"),
         (JSON_HEAD + '"a" "secret"}}', "4: invalid JSON: expected a colon"),
         (JSON_HEAD + '"a": secret}}', "4: invalid JSON: expected a value"),
@@ -217,7 +219,12 @@ def test_a_file_above_the_limit_is_refused(tmp_path):
         (b"a\n-- b\n", b"a\n++ c\n", ["@@ -1,2 +1,2 @@", " a", "--- b", "+++ c"]),
         (b"a", b"a\n", ["\\ the final newline is added"]),
         (b"\xff", b"text", ["binary value, 1 -> 4 bytes"]),
-        (b"\n" * 9, b"", ["too many lines to compare, 9 -> 0 bytes"]),
+        (b"a\n" * 9, b"\n", ["too many differences to show, from line 1 on"]),
+        (
+            b"a\n" * 20 + b"b" + b"\nd" * 20,
+            b"a\n" * 20 + b"c" + b"\nd" * 20,
+            ["@@ -18,7 +18,7 @@", *[" a"] * 3, "-b", "+c", *[" d"] * 3],
+        ),
     ],
 )
 def test_differences_of_values(old, new, lines, monkeypatch):

@@ -141,6 +141,8 @@ def _find_conflict(report: ApplyReport) -> CommandError | None:
     """Return the error for a run that has ended without bringing all keys into the file's state."""
     if modified := report.plan.count(KeyState.MODIFIED):
         cause = f"another client has changed {count_text(modified, 'key')} meanwhile"
+        if report.plan.count(KeyState.PENDING):
+            cause += ", so --atomic has stopped the other changes"
     elif report.plan.count(KeyState.PENDING):
         cause = "a member has refused the size of the transaction, and --atomic forbids splitting it"
     else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import closing, redirect_stdout
+from dataclasses import replace
 from tempfile import SpooledTemporaryFile
 from typing import IO, TYPE_CHECKING, Final
 
@@ -41,23 +42,22 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     if options.number("rev") < 0:
         raise CommandError("--rev must be a revision, 1 or higher", EXIT_BAD_ARGUMENTS)
     prefix = text_bytes(arguments[0])
+    if options.text("write-out") == "yaml":
+        options = replace(options, values={**options.values, "write-out": "simple"})
     with redirect_stdout(sys.stderr):  # keeps the password prompt out of the file
         client = open_client(options)
-    with closing(client), _temporary_file() as text:
-        client.printer.require_format("simple", "json")
-        warn_about_open_end(prefix)
-        try:
-            with command_errors():
-                leased = _read(
-                    History(client, Selection(prefix, is_prefix=True)), options.number("rev"), text
-                )
+    try:
+        with closing(client), command_errors(), _temporary_file() as text:
+            client.printer.require_format("simple", "json")
+            warn_about_open_end(prefix)
+            leased = _read(History(client, Selection(prefix, is_prefix=True)), options.number("rev"), text)
             size = text.tell()
             text.seek(0)
             while part := text.read(_WRITE_BYTES):
                 write(part)
-        except OSError as error:
-            problem = f"cannot keep the dump in a temporary file: {error.strerror}"
-            raise CommandError(f"{problem}; set TMPDIR to a directory with space") from error
+    except OSError as error:
+        problem = f"cannot keep the dump in a temporary file: {error.strerror}"
+        raise CommandError(f"{problem}; set TMPDIR to a directory with space") from error
     if leased:
         sys.stderr.write(f"Left out, because of a lease: {count_text(leased, 'key')}.\n")
     if size > FILE_BYTES_MAX:

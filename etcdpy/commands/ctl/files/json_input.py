@@ -74,6 +74,8 @@ class _Scanner:
         yield Token(Kind.MAP, self.line)
         is_open = not self._take("}")
         while is_open:
+            if self.peek() == "}":
+                raise FileError(self.line, "invalid JSON: remove the comma before }")
             if self.peek() != '"':
                 raise self._error("a name in double quotes")
             yield self._string()

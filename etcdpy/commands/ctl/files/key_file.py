@@ -14,6 +14,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.files.json_input import is_json, json_tokens
 from etcdpy.commands.ctl.files.tokens import FileError, Kind, Token
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
+from etcdpy.config.yaml_text import syntax_hint
 from etcdpy.foundation.text_input import BOM, decode_text, wide_encoding
 from etcdpy.state.usage.labels import key_label
 
@@ -112,7 +113,7 @@ class _Parser:
         if root is None or root.kind is Kind.NOTHING:
             raise FileError(1, "the file is empty; it needs the fields prefix and keys")
         if root.kind is not Kind.MAP:
-            raise FileError(root.line, "expected the fields prefix and keys, as `dump` writes them")
+            raise FileError(root.line, f"expected the fields prefix and keys; {syntax_hint(root.text)}")
         prefix = None
         seen: set[str] = set()
         for name, value in self._entries():
@@ -144,7 +145,7 @@ class _Parser:
         if start.kind is Kind.NOTHING:
             return
         if start.kind is not Kind.MAP:
-            raise FileError(start.line, f"{field} must be a map, with a space after the colon of each name")
+            raise FileError(start.line, f"{field} must be a map; {syntax_hint(start.text)}")
         for token, value in self._entries():
             name = _text_bytes(token) if field == "keys" else _base64_bytes(token)
             if name in self._values:
