@@ -62,6 +62,8 @@ ADDED_COMMAND = re.compile(
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,
 )
+# `ls` is similar to most short words, so it is suggested for them. It may be the only suggestion.
+SUGGESTED_LS = re.compile(r"\nDid you mean this\?\n\tls\n\n|^\tls\n", re.MULTILINE)
 # The parts of a help page that etcdpyctl words differently.
 PROSE = re.compile(r"\A(?:.*\n)*?(?=Usage:)|(?<=\nExamples:\n)(?:.+\n|\n(?= ))*")
 
@@ -145,6 +147,7 @@ class Side:
     def _mask(self, text: str, step: Step, server: Server) -> str:
         text = text.replace(server.endpoint, "(endpoint)").replace(str(self.directory / self.name), "(file)")
         text = ADDED_COMMAND.sub("", text.replace("etcdpyctl", "etcdctl"))
+        text = SUGGESTED_LS.sub("", text)
         for name, number in self.names.items():
             for form in (number.zfill(16), number.rjust(16), number, str(int(number, 16))):
                 text = text.replace(form, f"({name})")
