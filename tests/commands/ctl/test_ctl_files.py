@@ -316,6 +316,12 @@ def test_permissions(scene):
         assert admin.get(prefix(root)).kvs == []
         admin.role_grant_permission("reader", "write", prefix(root + b"own/k1"))
         assert PASSWORD not in scene.apply(alice, "-y")
+        admin.role_grant_permission("reader", "readwrite", root + b"single")
+        scene.save(single="v" * REQUEST_BYTES)
+        scene.apply(alice, "--dry-run", code=1)
+        assert "single is too large" in scene.errors
+        scene.save(single="v")
+        assert scene.report(alice, "-y")["keys"] == {"created": ["single"]}
         asked = scene.process("--user=alice", "dump", f"{scene.prefix}own/")
         done = subprocess.run(
             asked, input=PASSWORD.encode(), capture_output=True, env=clean_environment(), check=True
