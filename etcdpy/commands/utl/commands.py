@@ -133,7 +133,7 @@ SNAPSHOT = Command(
 )
 
 IDENTITY = Flag("identity", (), "File with private age keys, for an encrypted archive (repeatable)")
-TIMELINE = Flag("timeline", "", "Id of the timeline (required if the archive has several)")
+TIMELINE = Flag("timeline", "", "Id of the timeline, or 'latest' (required if the archive has several)")
 MOMENT_FLAGS = (
     IDENTITY,
     TIMELINE,

@@ -46,6 +46,8 @@ CHECKED_REMOTE_MAX: Final = 2_000
 CHECKED_LOCAL_MAX: Final = 10_000
 # To recognise a timeline written by release 0.1, its id is compared with this many derived ids.
 DERIVED_IDS_MAX: Final = 1000
+# Stands for a timeline's id in commands that are repeated after a restore.
+LATEST: Final = "latest"
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,11 +111,18 @@ class Catalog:
         self.timelines = sorted(found, key=lambda one: one.timeline.created_ns)
 
     def choose_timeline(self, timeline_id: str | None = None) -> TimelineCatalog:
-        """Return the timeline with this id; by default, the only non-empty one. Raises NotRestorableError."""
+        """Return the timeline with this id, or `LATEST`; by default, the only non-empty one.
+
+        Raises NotRestorableError.
+        """
         url = self.archive.store.url
         if not self.timelines:
             raise NotRestorableError(f"there is no archive at {url}{self._advice_on_url()}")
-        if timeline_id is not None:
+        if timeline_id is not None and timeline_id.strip().lower() == LATEST:
+            doubt = self._doubt_about_latest()
+            found = [] if doubt else self.timelines[-1:]
+            problem = f"the latest timeline of {url} {doubt}; choose one with --timeline=ID"
+        elif timeline_id is not None:
             found = [one for one in self.timelines if one.id == timeline_id.strip().lower()]
             problem = f"{url} has no timeline {timeline_id!r}"
         else:
@@ -128,6 +137,20 @@ class Catalog:
     def highest_revision(self) -> int:
         """Return the highest revision in the readable files of all timelines."""
         return max((one.highest_revision() for one in self.timelines), default=0)
+
+    def _doubt_about_latest(self) -> str:
+        """Return why the timeline that began last may not hold the newest data, or an empty text."""
+        *earlier, latest = self.timelines
+        if latest.is_empty:
+            return "has no base"
+        earlier = [one for one in earlier if not one.is_empty]
+        if earlier and not latest.timeline.parent:
+            return "continues no other one, so its cluster may have been bootstrapped on empty volumes"
+        for other in earlier:
+            end = other.newest()
+            if other.timeline.parent == latest.id or (end and end.time_ns > latest.timeline.created_ns):
+                return f"began before timeline {other.id} ended"
+        return ""
 
     def _advice_on_url(self) -> str:
         if {"base", "log"} <= set(self.archive.store.folders()):

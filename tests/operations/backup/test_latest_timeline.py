@@ -1,0 +1,63 @@
+"""`--timeline=latest` selects the timeline that began last, unless another one may hold newer data."""
+
+import pytest
+
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.errors import NotRestorableError
+from etcdpy.operations.backup.format import Timeline
+from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
+
+SECOND_ID, THIRD_ID = "00000000000000bb", "0000000000000011"
+
+
+@pytest.fixture
+def archive():
+    """An archive with one timeline, which ends at second 20."""
+    history = History()
+    history.base(5)
+    history.log(6, 20)
+    return history.archive
+
+
+def begin(archive, timeline_id, second, parent="", *, has_base=True):
+    timeline = Timeline(
+        id=timeline_id, cluster_id=2, created_ns=second * SECOND, reason="test", parent=parent
+    )
+    archive.create_timeline(timeline)
+    if has_base:
+        archive.write_base(timeline, base_state(second), [b"snapshot"], b"")
+
+
+def latest(archive):
+    return Catalog(archive).choose_timeline("latest").id
+
+
+def test_each_restored_cluster_becomes_the_latest(archive):
+    assert latest(archive) == TIMELINE_ID
+    begin(archive, SECOND_ID, 30, TIMELINE_ID)
+    assert latest(archive) == SECOND_ID
+    begin(archive, THIRD_ID, 40, TIMELINE_ID)
+    assert latest(archive) == THIRD_ID
+
+
+@pytest.mark.parametrize(
+    ("second", "parent", "has_base", "doubt"),
+    [
+        (30, "", True, "bootstrapped on empty volumes"),
+        (30, TIMELINE_ID, False, "has no base"),
+        (10, TIMELINE_ID, True, f"began before timeline {TIMELINE_ID} ended"),
+    ],
+)
+def test_doubtful_timeline_is_refused_with_the_ids(archive, second, parent, has_base, doubt):
+    begin(archive, SECOND_ID, second, parent, has_base=has_base)
+    with pytest.raises(NotRestorableError, match=doubt) as caught:
+        latest(archive)
+    assert TIMELINE_ID in str(caught.value)
+    assert SECOND_ID in str(caught.value)
+
+
+def test_clock_that_is_behind_does_not_make_the_parent_the_latest(archive):
+    begin(archive, SECOND_ID, 40, TIMELINE_ID)
+    begin(archive, THIRD_ID, 30, SECOND_ID)
+    with pytest.raises(NotRestorableError, match=f"began before timeline {THIRD_ID} ended"):
+        latest(archive)
