@@ -17,6 +17,11 @@ UNAVAILABLE = ("docker", "kubectl", "systemctl", "journalctl", "pip", "ssh", "sc
 HOST = re.compile(r"(?<![\w.])\d+(?:\.\d+){3}\b|(?<=://)(?:\[[^]]*\]|[a-z][\w.-]*)")
 LOCAL_HOST = re.compile(r"localhost|\[::1\]|(127|10)\.0\.0\.\d+")
 SYSTEM_PATH = re.compile(r"(?<![\w./}])/(?:etc|var|opt|usr|srv|mnt|tmp)/|~/")
+FILE_NAME = re.compile(r"(?<![\w.$-])[a-zA-Z_][\w-]*(?:\.[a-z]+)+(?![\w.-])")
+# The data, the backup and the logs of a server. The reader's server writes them too.
+SERVER_FILE = re.compile(
+    r"(?:data-dir|wal-dir|log-path|log-outputs)[=: ]+[\"']?([\w.-]+)|\$PWD/([\w.-]+)|([\w-]+\.etcd)\b"
+)
 
 
 class BadPage(Exception):
@@ -36,7 +41,8 @@ def script_of(page: str) -> str:
             steps.append(f"echo '=== line {line}'\n{step}")
             directive = ("", "")
         elif name == "test":
-            steps.append(f"echo '=== line {line}'\n{textwrap.dedent(argument).strip()}")
+            commands = textwrap.dedent(argument).strip()
+            steps.append(f"echo '=== line {line}'\n{_hidden(commands, page, part.start(), part.end())}")
         elif name.strip() == "slow":
             continue
         elif page[part.end() :].lstrip(" ").startswith("```"):
@@ -49,6 +55,27 @@ def script_of(page: str) -> str:
     if found := SYSTEM_PATH.search(text):
         raise BadPage(f"the test would use {found[0]}: write a relative path")
     return text
+
+
+def _hidden(commands: str, page: str, start: int, end: int) -> str:
+    """Return the step for a test comment, which must not create a file that a later block uses.
+
+    Names such as `ca.pem` are checked here, also on pages that seldom run. The script checks all other names.
+    """
+    known = {name for groups in SERVER_FILE.findall(page) for name in groups}
+    earlier, later = _shown_words(page[:start]), _shown_words(page[end:])
+    needed = {word for word in later - known if not word.endswith(".etcd")}
+    if lacking := sorted(needed.intersection(FILE_NAME.findall(commands)) - earlier):
+        raise BadPage(f"only a test comment provides {lacking[0]}: show the reader how to create it")
+    return f"note_files\n{commands}\ncreated_none_of ,{','.join(sorted(needed))},"
+
+
+def _shown_words(text: str) -> set[str]:
+    """Return the possible file names in the code blocks, and the names of blocks that are files."""
+    parts = list(PART.finditer(text))
+    shown = [part["code"] for part in parts if part["comment"] is None and part["language"] != "text"]
+    shown += [part["comment"] for part in parts if (part["comment"] or "").startswith("file:")]
+    return set(re.findall(r"(?<![\w.-])[a-zA-Z_][\w.-]*", "\n".join(shown)))
 
 
 def _block(language: str, code: str, directive: str, argument: str) -> str:

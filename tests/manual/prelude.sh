@@ -39,6 +39,21 @@ eventually() {
     done
 }
 
+# note_files and created_none_of ,NAME,NAME, surround each test comment. The reader would lack a file that it creates.
+note_files() {
+    noted_files=$(printf '/%s/' *)
+}
+
+created_none_of() {
+    local name
+    for name in *; do
+        if [[ $1 == *",$name,"* && $noted_files != *"/$name/"* ]]; then
+            echo "only a test comment provides $name: show the reader how to create it"
+            exit 1
+        fi
+    done
+}
+
 # Not part of a condition, because `set -e` has no effect there.
 attempt() {
     set +e
