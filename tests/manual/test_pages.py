@@ -40,6 +40,11 @@ def test_commands_work(name, tmp_path):
         ("```sh\necho http://0.0.0.0:2379\n```", "would use 0.0.0.0"),
         ("```sh\necho https://etcd.example\n```", "would use etcd.example"),
         ("```sh\necho --data-dir=/var/lib/etcd\n```", "would use /var/"),
+        ("<!-- test: openssl req -out ca.pem -->\n```sh\ncat ca.pem\n```", "provides ca.pem"),
+        (
+            "<!-- test: echo a >a.txt -->\n<!-- not run: needs age -->\n```sh\nage a.txt\n```",
+            "provides a.txt",
+        ),
     ],
 )
 def test_page_that_breaks_a_rule_is_refused(page, complaint):
