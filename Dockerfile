@@ -1,15 +1,35 @@
 # Newer Pythons are slower for a member (benchmarks/README.md).
-# The build stage has the compiler for the modules that mypyc translates to C.
-FROM python:3.11 AS build
+# The list has its own stage, so that other changes to pyproject.toml do not install the dependencies again.
+FROM python:3.11 AS requirements
+COPY pyproject.toml ./
+RUN python -c 'import tomllib; \
+project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
+extras = project["optional-dependencies"]; \
+print(*project["dependencies"], *extras["backup"], *extras["tracing"], sep="\n")' >/requirements.txt
+
+FROM python:3.11 AS dependencies
+COPY --from=requirements /requirements.txt /
+RUN python -m venv --without-pip /opt/etcdpy \
+    && pip --python /opt/etcdpy/bin/python install --no-cache-dir --requirement /requirements.txt
+
+# This stage has the compiler for the modules that mypyc translates to C.
+FROM dependencies AS build
 WORKDIR /src
 COPY pyproject.toml setup.py README.md LICENSE ./
 COPY etcdpy ./etcdpy
-RUN python -m venv /opt/etcdpy \
-    && ETCDPY_PURE=${ETCDPY_PURE:-0} /opt/etcdpy/bin/pip install --no-cache-dir '.[backup,tracing]' \
-    && /opt/etcdpy/bin/pip uninstall --yes setuptools pip
+# `--build-arg ETCDPY_PURE=1` skips the compilation, which takes minutes. The members are then slower.
+ARG ETCDPY_PURE
+RUN ETCDPY_PURE=${ETCDPY_PURE:-0} pip --python /opt/etcdpy/bin/python install --no-cache-dir --no-deps --root /package .
 
 FROM python:3.11-slim
-COPY --from=build /opt/etcdpy /opt/etcdpy
+LABEL org.opencontainers.image.title="etcdpy" \
+      org.opencontainers.image.description="An etcd-compatible Raft key-value server in Python" \
+      org.opencontainers.image.version="0.5.0" \
+      org.opencontainers.image.licenses="Apache-2.0" \
+      org.opencontainers.image.base.name="docker.io/library/python:3.11-slim"
+# Two layers, so that a change to etcdpy neither rebuilds nor transfers its dependencies.
+COPY --from=dependencies /opt/etcdpy /opt/etcdpy
+COPY --from=build /package/opt/etcdpy /opt/etcdpy
 # Every user may write to the volume, for `docker run --user`.
 RUN /opt/etcdpy/bin/etcdpyutl link /usr/local/bin \
     && ln -s /opt/etcdpy/bin/etcdpy* /usr/local/bin \

@@ -9,6 +9,9 @@
 # `up --wait --no-recreate` replaces a member that has lost its volume (docs/operate/replace.md).
 # deploy/compose/update.sh applies changed settings or a new image to one member at a time.
 # deploy/compose/backup.yml adds a continuous backup (docs/operate/drills.md).
+# deploy/compose/secure.yml starts a new cluster with TLS and authentication (docs/operate/cluster.md).
+#
+# In `.env`, ETCD_ENABLE_CONSOLE=true turns on the web console, and ETCDPY_PURE=1 builds the image without compiling.
 #
 # Without Docker the same cluster is `python -m etcdpy.testing.cluster`.
 
@@ -16,7 +19,12 @@ x-member: &member
   image: etcdpy
   pull_policy: never
   restart: unless-stopped
+  # By default, Docker keeps a container's log until the disk is full.
+  logging:
+    driver: json-file
+    options: {max-size: 20m, max-file: "5"}
   environment: &environment
+    ETCD_ENABLE_CONSOLE:
     ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
     ETCD_INITIAL_CLUSTER_STATE: ${ETCD_INITIAL_CLUSTER_STATE:-new}
     ETCD_INITIAL_CLUSTER_TOKEN: etcdpy-compose
@@ -29,7 +37,9 @@ services:
   m1:
     <<: *member
     # Only one service builds the image. Several builds of one name fail in some versions of Compose.
-    build: .
+    build:
+      context: .
+      args: [ETCDPY_PURE]
     hostname: m1
     environment:
       <<: *environment

@@ -34,8 +34,6 @@ ADD_COMPILER = f"""\
 FROM {SLIM}
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-dev
 """
-# Compiling takes minutes, so only `-m slow` does it.
-NO_COMPILER = f"FROM {SLIM}\nENV ETCDPY_PURE=1\n"
 # Containers reach package indexes as this machine does.
 SETTINGS = (Path("/etc/ssl/certs/ca-certificates.crt"), Path("/etc/pip.conf"))
 # In memory, because dpkg syncs thousands of files. The arguments are files to copy. Debian's pip refuses to
@@ -49,7 +47,7 @@ for setting; do cp "$setting" "root$setting"; done
 tar -C root -cf root.tar .
 sync root.tar
 """
-PROGRAMS = ("debootstrap", "docker", "dockerd", "iptables", "slirp4netns", "ss")
+PROGRAMS = ("curl", "debootstrap", "docker", "dockerd", "iptables", "slirp4netns", "ss")
 STOP_SECONDS = 60
 # Docker would use another containerd whose socket it finds, and would leave its mounts behind.
 WITH_OWN_NAMESPACES = (
@@ -77,6 +75,8 @@ def running_engine() -> Iterator[tuple[str, ...]]:
         directory = Path(name)
         socket = f"unix://{directory}/socket"
         environment.setenv("DOCKER_HOST", socket)
+        if not sized(False, True):  # compiling takes minutes, so only `-m slow` does it
+            environment.setenv("ETCDPY_PURE", "1")
         command = [*WITH_OWN_NAMESPACES, "dockerd", f"--host={socket}"]
         command += [f"--{name}={directory}/{name}" for name in ("data-root", "exec-root", "pidfile")]
         pid = processes.enter_context(_running(command, directory / "log"))
@@ -105,7 +105,15 @@ def make_base_images() -> None:
         f"--change=ENV {name}={value}" for name, value in os.environ.items() if name.startswith("PIP_")
     ]
     docker("import", *variables, base_archive(), SLIM)
-    docker("build", "--tag", FULL, "-", text=ADD_COMPILER if sized(False, True) else NO_COMPILER)
+    if is_pure():
+        docker("tag", SLIM, FULL)
+    else:
+        docker("build", "--tag", FULL, "-", text=ADD_COMPILER)
+
+
+def is_pure() -> bool:
+    """Return whether images are built without compiling. The base image then has no compiler."""
+    return os.environ.get("ETCDPY_PURE") == "1"
 
 
 def base_archive() -> Path:
