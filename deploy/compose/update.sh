@@ -51,6 +51,11 @@ done
 running=$(docker compose ps --quiet $members)
 [ -n "$running" ] || exec docker compose up --wait $members
 
+# With secure.yml. The members are updated without their dependencies, and may need new files from this one.
+if docker compose config --services | grep -qx certificates; then
+    docker compose run --rm --no-TTY certificates </dev/null
+fi
+
 for member in ${*:-$members}; do
     for other in $members; do
         [ "$other" = "$member" ] || wait_until_healthy "$other" ||

@@ -1,0 +1,262 @@
+"""The one-shot service of `deploy/compose/secure.yml`, which creates a CA and the members' certificates.
+
+    DIRECTORY/ca.pem              the CA's certificate, for clients
+    DIRECTORY/ca-key.pem          its key, which no member can see
+    DIRECTORY/MEMBER/ca.pem       a copy of the CA's certificate
+    DIRECTORY/MEMBER/server.pem   the key and the certificate of the client port
+    DIRECTORY/MEMBER/peer.pem     those of the peer port
+
+A key shares a file with its certificate, so that one rename replaces both under a running member.
+"""
+
+from __future__ import annotations
+
+import argparse
+import datetime
+import fcntl
+import ipaddress
+import os
+import re
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from etcdpy.foundation.fsync import sync_file, sync_name
+from etcdpy.foundation.text_input import split_list
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+CA_FILE, CA_KEY_FILE = "ca.pem", "ca-key.pem"
+CA_LIFETIME: Final = datetime.timedelta(days=3650)
+LIFETIME: Final = datetime.timedelta(days=365)
+# Certificates are backdated, because a client's clock may be behind.
+CLOCK_SKEW: Final = datetime.timedelta(hours=1)
+LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
+HOST_NAME: Final = re.compile(r"(\*\.)?[\w-]+(\.[\w-]+)*", re.ASCII)
+MEMBER_NAME: Final = re.compile(r"[\w-]{1,64}", re.ASCII)
+SERVER: Final = (ExtendedKeyUsageOID.SERVER_AUTH,)
+PEER: Final = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
+PEM: Final = serialization.Encoding.PEM
+
+
+class CannotIssue(Exception):
+    """A name or the CA is unusable. The message says what to do."""
+
+
+@dataclass(frozen=True)
+class Authority:
+    """A CA. `pem` is its whole certificate file, which lists further CAs during a rotation."""
+
+    key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+    certificate: x509.Certificate
+    pem: bytes
+
+    def issue(
+        self, name: str, hosts: Sequence[x509.GeneralName], usages: Sequence[x509.ObjectIdentifier]
+    ) -> bytes:
+        """Return a new key and its certificate, as the contents of one PEM file."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        certificate = (
+            _builder(name, key, is_ca=False)
+            .issuer_name(self.certificate.subject)
+            .not_valid_after(self.expiry())
+            .add_extension(self._key_identifier(), critical=False)
+            .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+            .add_extension(x509.SubjectAlternativeName(dict.fromkeys(hosts)), critical=False)
+            .sign(self.key, hashes.SHA256())
+        )
+        return _key_pem(key) + certificate.public_bytes(PEM)
+
+    def expiry(self) -> datetime.datetime:
+        """Return when a certificate that is issued now expires."""
+        return min(_now() + LIFETIME, self.certificate.not_valid_after_utc)
+
+    def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
+        for extension in self.certificate.extensions:
+            if isinstance(extension.value, x509.SubjectKeyIdentifier):
+                return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
+        return x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the command, and return its exit code."""
+    parser = argparse.ArgumentParser(description="Create a CA once, and issue the members' certificates.")
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("--members", type=split_list, required=True, help="the members' names")
+    parser.add_argument("--hosts", type=split_list, default=(), help="further names that clients connect to")
+    parser.add_argument("--user", type=int, required=True, help="the Unix user id of the members")
+    parser.add_argument("--backup-dir", type=Path, help="a directory to hand over to that user")
+    options = parser.parse_args(argv)
+    try:
+        renew(options.directory, options.members, options.hosts, options.user)
+    except (CannotIssue, OSError) as error:
+        sys.stderr.write(f"Error: {error}\n")
+        return 1
+    if options.backup_dir is not None:
+        _hand_over(options.backup_dir, options.user)
+    return 0
+
+
+def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: int) -> None:
+    """Issue new certificates to all members. Raises CannotIssue before it changes a file, or OSError."""
+    for member in members:
+        if not MEMBER_NAME.fullmatch(member):
+            raise CannotIssue(f"{member!r} is not a member's name: use letters, digits and hyphens")
+    shared = [name for host in (*LOCAL_HOSTS, *hosts) if (name := _general_name(host)) is not None]
+    lock = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # two first runs at once would create two CAs
+        if not _has_authority(directory):
+            _create_authority(directory)
+        authority = _read_authority(directory)
+        for member in members:
+            own, folder = x509.DNSName(member), directory / member
+            folder.mkdir(exist_ok=True)
+            folder.chmod(0o755)
+            _inherit_owner(folder)
+            _write(folder / CA_FILE, authority.pem, 0o644)
+            _write(folder / "server.pem", authority.issue(member, [own, *shared], SERVER), 0o600, user)
+            _write(folder / "peer.pem", authority.issue(member, [own], PEER), 0o600, user)
+    finally:
+        os.close(lock)
+    sys.stdout.write(f"Issued certificates to {', '.join(members)}, valid until {authority.expiry():%F}\n")
+
+
+def _has_authority(directory: Path) -> bool:
+    """Return whether there is any trace of a CA. A new CA would lock out all clients of the old one."""
+    own = (directory / CA_FILE, directory / CA_KEY_FILE)
+    return any(map(os.path.lexists, own)) or any(directory.glob(f"*/{CA_FILE}"))
+
+
+def _create_authority(directory: Path) -> None:
+    key = ec.generate_private_key(ec.SECP256R1())
+    # The random part tells two CAs apart while one replaces the other.
+    name = f"etcdpy CA {os.urandom(4).hex()}"
+    certificate = (
+        _builder(name, key, is_ca=True)
+        .issuer_name(_subject(name))
+        .not_valid_after(_now() + CA_LIFETIME)
+        .sign(key, hashes.SHA256())
+    )
+    _write(directory / CA_KEY_FILE, _key_pem(key), 0o600)
+    _write(directory / CA_FILE, certificate.public_bytes(PEM), 0o644)
+    sys.stdout.write(f"Created a CA; clients need {CA_FILE}\n")
+
+
+def _read_authority(directory: Path) -> Authority:
+    advice = f"Restore both files. To start over with a new CA, delete them and */{CA_FILE}"
+    for name in (CA_FILE, CA_KEY_FILE):
+        if not (directory / name).exists():
+            raise CannotIssue(f"there is a CA, but {name} is missing. {advice}")
+    pem = (directory / CA_FILE).read_bytes()
+    try:
+        certificates = x509.load_pem_x509_certificates(pem)
+    except ValueError:
+        raise CannotIssue(f"{CA_FILE} is not a PEM certificate. {advice}") from None
+    try:
+        key = serialization.load_pem_private_key((directory / CA_KEY_FILE).read_bytes(), None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        raise CannotIssue(f"{CA_KEY_FILE} is not a PEM key without a passphrase. {advice}") from None
+    if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
+        raise CannotIssue(f"{CA_KEY_FILE} must be an ECDSA or RSA key")
+    matching = [one for one in certificates if one.public_key() == key.public_key()]
+    if not matching:
+        raise CannotIssue(f"{CA_KEY_FILE} is not the key of {CA_FILE}. {advice}")
+    certificate = max(matching, key=lambda one: one.not_valid_after_utc)
+    if certificate.not_valid_after_utc <= _now():
+        raise CannotIssue(f"{CA_FILE} expired on {certificate.not_valid_after_utc:%F}; replace the CA")
+    # The members get only the certificates, even if the file also contains the key.
+    return Authority(key, certificate, b"".join(one.public_bytes(PEM) for one in certificates))
+
+
+def _builder(name: str, key: ec.EllipticCurvePrivateKey, *, is_ca: bool) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(_subject(name))
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(_now() - CLOCK_SKEW)
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    )
+
+
+def _general_name(host: str) -> x509.GeneralName | None:
+    """Return the certificate's entry for a host; None for 0.0.0.0 and ::, which no client connects to."""
+    try:
+        address = ipaddress.ip_address(host.removeprefix("[").removesuffix("]"))
+    except ValueError:
+        if not HOST_NAME.fullmatch(host):
+            raise CannotIssue(
+                f"{host!r} is not a host name or an IP address. Separate hosts with commas, "
+                "and leave out schemes and ports"
+            ) from None
+        return x509.DNSName(host)
+    return None if address.is_unspecified else x509.IPAddress(address)
+
+
+def _subject(name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+
+
+def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)
+
+
+def _write(path: Path, data: bytes, mode: int, user: int | None = None) -> None:
+    """Replace a file atomically. It belongs to `user`, by default to the owner of its directory."""
+    temporary = path.with_name(path.name + ".tmp")
+    temporary.unlink(missing_ok=True)
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(data)
+        file.flush()
+        temporary.chmod(mode)
+        if user is None:
+            _inherit_owner(temporary)
+        else:
+            os.fchown(file.fileno(), user, -1)
+        sync_file(file.fileno())
+    temporary.replace(path)
+    sync_name(path)
+
+
+def _inherit_owner(path: Path) -> None:
+    """Give a file to the owner of its directory, who can then copy and delete it without being root."""
+    os.chown(path, path.parent.stat().st_uid, -1)
+
+
+def _hand_over(directory: Path, user: int) -> None:
+    """Let the members write to a directory that Docker has created for root."""
+    try:
+        if directory.stat().st_uid != user:
+            os.chown(directory, user, -1)
+    except OSError as error:  # for example on NFS; the cluster works without a backup
+        sys.stderr.write(f"warning: the user {user} may be unable to write a backup: {error}\n")
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
