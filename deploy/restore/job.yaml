@@ -51,8 +51,8 @@ spec:
           mv restored data
           sync .
         - restore
-        # Without arguments, the newest state. For example: [--timeline=ID, "--time=2026-12-24T10:00:00Z"]
-        args: []
+        # The newest state. For an earlier one: [--timeline=ID, "--time=2026-12-24T10:00:00Z"]
+        args: [--timeline=latest]
         envFrom:
         - secretRef:
             name: etcd-backup

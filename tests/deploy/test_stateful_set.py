@@ -236,12 +236,24 @@ def test_cluster_is_restored_from_its_archive(pods: list[Pod], client: Client, t
     assert (done.returncode, done.stdout.split()[:1]) == (0, ["Restored"]), done.stderr
     assert len(list(pods[0].data.glob("data.before-*/member"))) == 1
 
+    join_restored_pod(pods, secret)
+    assert len(client.member_list()) == 3
+    assert client.get("greeting").value == b"archived"
+
+    eventually(lambda: bool(client.put("greeting", "archived again")))
+    drill.wait_until_archived(secret["ETCD_BACKUP_URL"], client.get("greeting").header.revision)
+    for pod in pods[:3]:
+        pod.stop()
+    done = pods[0].run_job(container, **secret)
+    assert done.returncode == 0, done.stderr
+    join_restored_pod(pods, secret)
+    assert client.get("greeting").value == b"archived again"
+
+
+def join_restored_pod(pods: list[Pod], secret: dict[str, str]) -> None:
     for pod in pods[1:3]:
         pod.lose_data()
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **secret)
     for pod in pods[:3]:
         pod.wait_ready()
-    assert len(client.member_list()) == 3
-    assert client.get("greeting").value == b"archived"
-    drill.wait_until_archived(secret["ETCD_BACKUP_URL"], 1_000_000_000)

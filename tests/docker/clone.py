@@ -26,18 +26,27 @@ ETCDPYCTL = Path(sys.executable).parent / "etcdpyctl"
 PORTS = {"m1": 2379, "m2": 22379, "m3": 32379}
 
 
+def blocks(page: str) -> list[str]:
+    """Return the blocks of commands of an operating page."""
+    return re.findall(r"```sh\n([^`]+)", (ROOT / f"docs/operate/{page}.md").read_text())
+
+
 def compose_blocks(page: str) -> list[str]:
     """Return the blocks of an operating page that use Compose."""
-    blocks = re.findall(r"```sh\n([^`]+)", (ROOT / f"docs/operate/{page}.md").read_text())
-    return [block for block in blocks if re.search(r"docker compose|deploy/compose", block)]
+    return [block for block in blocks(page) if re.search(r"docker compose|deploy/compose", block)]
 
 
 class Clone:
-    """A copy of the files that a user of Docker needs. Commands create files in it, such as `.env`."""
+    """A copy of the files that a user of Docker needs. Commands create files in it, such as `.env`.
+
+    Attributes:
+        login: commands that set the variables with which a client uses the secure cluster.
+    """
 
     def __init__(self, directory: Path, inside: tuple[str, ...]) -> None:
         self.directory = directory
         self.inside = inside
+        self.login = ""
         for name in FILES:
             shutil.copy(ROOT / name, directory)
         for name in ("etcdpy", "deploy/compose"):
@@ -55,7 +64,8 @@ class Clone:
 
     def ctl(self, arguments: str, port: int = 2379) -> Any:
         """Run `etcdpyctl` at a published port, and return its JSON output."""
-        return json.loads(self.run(f"{ETCDPYCTL} --endpoints=127.0.0.1:{port} -w json {arguments}"))
+        command = f"ETCDCTL_ENDPOINTS=127.0.0.1:{port} {ETCDPYCTL} -w json {arguments}"
+        return json.loads(self.run(f"{self.login}\n{command}"))
 
     def put(self, key: str, port: int = 2379) -> None:
         """Write a key. The member that led may just have been stopped, so the first attempt can fail."""

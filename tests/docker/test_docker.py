@@ -5,15 +5,18 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import tomllib
 from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy import __version__
 from etcdpy.operations.backup.encryption import generate_identity
-from tests.docker.clone import PORTS, Clone, compose_blocks
-from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine
+from tests.docker.clone import ETCDPYCTL, PORTS, Clone, blocks, compose_blocks
+from tests.docker.engine import ROOT, SLIM, docker, is_pure, missing_requirement, running_engine
 from tests.operations.backup import drill
 from tests.support.groups import needs
+from tests.support.programs import reference_program
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -21,11 +24,15 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 README = (ROOT / "README.md").read_text()
-BUILD, RUN = (command.strip() for command in re.findall(r"docker (?:build|run)[^`&]+", README))
-(COMPOSE,) = re.findall(r"`([^`\n]*docker compose[^`]+)`", README)
-START, UPDATE = compose_blocks("cluster")
+BUILD, RUN = (re.search(rf"docker {verb}[^`&]+", README)[0].strip() for verb in ("build", "run"))
+COMPOSE = re.search(r"`([^`\n]*docker compose[^`]+)`", README)[1]
+START, UPDATE, START_SECURE, RENEW = compose_blocks("cluster")
+(USE_SECURE,) = (block for block in blocks("cluster") if "secure/ca.pem" in block)
+TURN_ON_BACKUP, DRILL = compose_blocks("drills")
 REPAIR, REPAIR_BY_HAND = compose_blocks("replace")
 URL = "http://127.0.0.1:2379"
+SECURE_URL = "https://127.0.0.1:2379"
+HTTP_STATUS = "curl --silent --noproxy '*' --output /dev/null --write-out '%{http_code}'"
 MEGABYTE = 1_000_000
 WARNING = "PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET"
 
@@ -49,7 +56,7 @@ def clone(inside: tuple[str, ...], tmp_path: Path) -> Clone:
 
 @pytest.fixture(scope="module")
 def image(inside: tuple[str, ...]) -> None:
-    docker(*BUILD.split()[1:])
+    docker(*BUILD.split()[1:], "--build-arg=ETCDPY_PURE")
 
 
 @pytest.fixture
@@ -70,6 +77,9 @@ def test_cluster_is_built_and_survives_the_loss_of_each_member(project: Clone) -
     project.attempt("docker image rm --no-prune etcdpy")
     project.run(COMPOSE)
     assert project.published() == {"127.0.0.1"}
+    assert project.run(f"{HTTP_STATUS} {URL}/console/") == "404"
+    rotation = json.loads(docker("inspect", "--format={{json .HostConfig.LogConfig.Config}}", "tests-m2-1"))
+    assert rotation == {"max-size": "20m", "max-file": "5"}
 
     project.run("docker compose kill m1")
     project.put("without-m1", PORTS["m2"])
@@ -92,8 +102,58 @@ def test_cluster_is_built_and_survives_the_loss_of_each_member(project: Clone) -
     project.run("mv saved .env")
     assert "m1 is published on 127.0.0.1 only, and would be on all addresses" in refusal
 
-    project.run(f"docker compose down; {START}")
+    assert "has a plain cluster" in project.attempt(START_SECURE).stderr
+
+    project.run(f"docker compose down; echo ETCD_ENABLE_CONSOLE=true >>.env; {START}")
     project.check_members(keys=3)
+    assert project.run(f"{HTTP_STATUS} {URL}/console/") == "200"
+
+
+def test_secure_cluster_admits_only_its_clients_and_peers(project: Clone) -> None:
+    start_secure(project)
+    etcdctl = f"{reference_program('etcdctl')} --dial-timeout=20s --command-timeout=20s"
+    eventually(lambda: project.run(f"{project.login}\n{etcdctl} put greeting hello") == "OK\n")
+
+    anonymous = project.attempt(f"{etcdctl} --endpoints={SECURE_URL} --cacert=secure/ca.pem get greeting")
+    assert "user name is empty" in anonymous.stderr
+    assert project.attempt(f"{HTTP_STATUS} {URL}/version").stdout in ("000", "400")
+    address = docker(
+        "inspect", "--format={{.NetworkSettings.Networks.tests_default.IPAddress}}", "tests-m1-1"
+    )
+    peer_port = f"{HTTP_STATUS} --cacert secure/ca.pem --resolve m1:2380:{address} https://m1:2380/version"
+    assert project.attempt(peer_port).stdout == "000"
+    eventually(lambda: "rejected connection on peer endpoint" in project.run("docker compose logs m1"))
+    assert project.attempt(f"{HTTP_STATUS} http://{address}:2381/health").stdout == "000"
+
+    # A busy machine causes other findings, such as elections and slow disks.
+    assert not [code for code in findings(project) if code.startswith(("open-", "certificate-"))]
+
+    assert project.run("docker compose exec m2 id -u") == "2379\n"
+    mounts = json.loads(docker("inspect", "--format={{json .Mounts}}", "tests-m2-1"))
+    shared = {one["Source"].removeprefix(str(project.directory)) for one in mounts if one["Type"] == "bind"}
+    assert shared == {"/secure/m2", "/secure/root.password"}
+    assert [one["Name"] for one in mounts if one["Type"] == "volume"] == ["tests_secure-m2"]
+
+    # The members serve renewed certificates of the same CA without a restart.
+    authority, running = project.run("cat secure/ca*.pem secure/root.password"), project.starts()
+    by_name = (
+        f"{HTTP_STATUS} --cacert secure/ca.pem --resolve etcd.test:2379:127.0.0.1 https://etcd.test:2379"
+    )
+    assert project.attempt(f"{by_name}/version").stdout == "000"
+    project.run(f"echo ETCDPY_TLS_HOSTS=etcd.test >>.env; sh deploy/compose/secure.sh; {RENEW}")
+    eventually(lambda: project.run(f"{by_name}/version") == "200")
+    assert project.run("cat secure/ca*.pem secure/root.password") == authority
+    assert project.starts() == running
+
+
+def start_secure(project: Clone) -> None:
+    project.run(f"echo ETCDPY_PUBLISH_IP=127.0.0.1 >>.env; {START_SECURE}")
+    project.login = "\n".join(line for line in USE_SECURE.splitlines() if line.startswith("export "))
+
+
+def findings(project: Clone) -> set[str]:
+    done = project.attempt(f"{project.login}\n{ETCDPYCTL} doctor -w json")
+    return {finding["code"] for finding in json.loads(done.stdout)["findings"]}
 
 
 def test_ports_are_public_only_with_a_warning(project: Clone) -> None:
@@ -129,6 +189,33 @@ def test_image_has_only_what_a_member_needs() -> None:
     listing = docker("run", "--rm", "etcdpy", "sh", "-c", "ls /opt/etcdpy/lib/python3*/site-packages")
     assert {"etcdpy", "obstore", "pyrage"} <= set(listing.split())
     assert {"mypy", "pip", "pytest", "setuptools"}.isdisjoint(listing.split())
+
+
+@pytest.mark.usefixtures("image")
+def test_image_has_labels() -> None:
+    labels = json.loads(docker("image", "inspect", "--format={{json .Config.Labels}}", "etcdpy"))
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    expected = {"version": __version__, "description": project["description"], "licenses": project["license"]}
+    assert {name: labels[f"org.opencontainers.image.{name}"] for name in expected} == expected
+
+
+@pytest.mark.sized
+@pytest.mark.usefixtures("image")
+def test_image_is_compiled_unless_it_is_built_pure() -> None:
+    compiled = docker("run", "--rm", "etcdpy", "find", "/opt/etcdpy", "-name", "etcdpy__mypyc*")
+    assert bool(compiled) != is_pure()
+
+
+@pytest.mark.usefixtures("image")
+def test_changed_source_keeps_the_layer_of_the_dependencies(clone: Clone) -> None:
+    clone.run("echo >>etcdpy/embed.py; echo >>pyproject.toml")
+    clone.run("docker build --build-arg=ETCDPY_PURE=1 --tag=changed .")
+    base, before, after = (
+        json.loads(docker("image", "inspect", "--format={{json .RootFS.Layers}}", image))
+        for image in (SLIM, "etcdpy", "changed")
+    )
+    assert before[len(base)] == after[len(base)]
+    assert before[len(base) + 1] != after[len(base) + 1]
 
 
 @pytest.mark.parametrize(
@@ -235,23 +322,74 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
 
 
 @pytest.mark.slow
-def test_cluster_is_restored_from_its_archive(project: Clone) -> None:
-    turn_on, restore = compose_blocks("drills")
-    private, public = generate_identity()
-    (project.directory / "key.txt").write_text(private)
-    (project.directory / "backup.env").write_text(f"ETCD_BACKUP_RECIPIENT={public}")
+@pytest.mark.parametrize("kind", ["plain", "secure"])
+def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
+    """The plain cluster's archive is encrypted."""
+    restore, failing = DRILL, DRILL.replace("=latest", "=latest --revision=999")
+    if kind == "secure":
+        start_secure(project)
+    else:
+        private, public = generate_identity()
+        (project.directory / "key.txt").write_text(private)
+        (project.directory / "backup.env").write_text(f"ETCD_BACKUP_RECIPIENT={public}")
+        project.run(START)
+        restore, failing = DRILL.replace("=latest", "=latest --identity=key.txt"), DRILL
     url = (project.directory / "backup").as_uri()
-    project.run(START)
-    project.run(turn_on)
-    drill.wait_until_archived(url, 1)
-    project.put("kept")
-    header = project.ctl("get kept")["header"]
+    project.run(TURN_ON_BACKUP)
+    project.put("first")
+    header = project.ctl("get first")["header"]
     drill.wait_until_archived(url, header["revision"])
-    project.run("docker compose kill")
-    project.run(restore)
+
+    assert "the cluster is running" in project.attempt("sh deploy/compose/restore.sh").stderr
+    assert "nothing was deleted" in project.attempt(failing).stderr
+    project.run("docker compose up --wait")
+    assert project.ctl("get first")["header"]["cluster_id"] == header["cluster_id"]
+
+    for keys in (2, 3):
+        project.put(f"key-{keys}")
+        header = project.ctl("get first")["header"]
+        drill.wait_until_archived(url, header["revision"])
+        project.run(restore)
+        project.check_members(keys)
+        assert project.ctl("get first")["header"]["cluster_id"] != header["cluster_id"]
+
+
+@pytest.mark.slow
+def test_secure_cluster_is_repaired_and_updated_beside_plain_volumes(project: Clone) -> None:
+    project.run(START)
+    project.put("plain")
+    for arguments in (
+        "user add root:secret",
+        "auth enable",
+        "--user=root:secret snapshot save /tmp/backup.db",
+    ):
+        project.run(f"docker compose exec m1 etcdctl {arguments}")
+    project.run("docker compose cp m1:/tmp/backup.db .; docker compose down; cp .env plain.env")
+
+    project.run("mkdir secure; (umask 077; echo secret >secure/root.password)")
+    start_secure(project)
+    project.run(f"PATH={ETCDPYCTL.parent}:$PATH\n{USE_SECURE}")
+    assert findings(project) == set()
+    project.run("docker compose down --volumes m3")
+    healthy = project.starts()
+    project.run(REPAIR)
+    assert healthy.items() < project.starts().items()
     project.check_members()
-    assert project.ctl("get kept")["header"]["cluster_id"] != header["cluster_id"]
-    drill.wait_until_archived(url, 1_000_000_000)
+
+    before = project.starts()
+    project.run(f"echo ETCD_ENABLE_CONSOLE=true >>.env; {UPDATE}")
+    assert before.items().isdisjoint(project.starts().items())
+    assert project.run(f"{HTTP_STATUS} --cacert secure/ca.pem {SECURE_URL}/console/") == "200"
+    assert "secret" not in project.run("docker compose logs").replace("/run/secrets", "")
+
+    _, restore_snapshot = compose_blocks("recover")
+    project.run(restore_snapshot.replace("http://", "https://"))
+    assert project.ctl("auth status")["enabled"]
+    assert project.ctl("get plain")["count"] == 1
+
+    project.run("docker compose down --volumes; mv plain.env .env; docker compose up --wait")
+    project.login = "export ETCDCTL_USER=root:secret"
+    assert project.ctl("get plain")["count"] == 1
 
 
 @pytest.mark.slow

@@ -26,6 +26,28 @@ def test_commands_work(name, tmp_path):
     shell.run(script_of(TEXTS[name]), tmp_path)
 
 
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.cluster
+def test_drills_work_twice_in_a_row(tmp_path):
+    page = TEXTS["drills"]
+    again = page[page.index("While the cluster keeps running") :]
+    write = "```sh\netcdpyctl --endpoints=http://10.0.0.1:2379 put second drill\n```\n"
+    write += "```sh\netcdpyctl --endpoints=http://10.0.0.1:2379 backup now\n```\n"
+    check = "```sh\netcdpyctl --endpoints=http://10.0.0.2:2379 get second | grep drill\n```\n"
+    shell.run(script_of(page + write + again + check), tmp_path)
+
+
+@pytest.mark.external
+@pytest.mark.parametrize(
+    ("commands", "name"),
+    [("for name in m1; do touch $name.pem; done", "m1.pem"), ("mkdir settings", "settings")],
+)
+def test_file_that_the_reader_would_lack_is_noticed(commands, name, tmp_path):
+    with pytest.raises(shell.ScriptFailed, match=f"only a test comment provides {name}"):
+        shell.run(script_of(f"<!-- test: {commands} -->\n```sh\nls {name}\n```"), tmp_path)
+
+
 @pytest.mark.parametrize(
     ("page", "complaint"),
     [
