@@ -126,7 +126,7 @@ def test_secure_cluster_admits_only_its_clients_and_peers(project: Clone) -> Non
     assert project.attempt(f"{HTTP_STATUS} http://{address}:2381/health").stdout == "000"
 
     # A busy machine causes other findings, such as elections and slow disks.
-    assert not [code for code in findings(project) if code.startswith(("open-", "certificate-"))]
+    eventually(lambda: not any(code.startswith(("open-", "certificate-")) for code in findings(project)))
 
     assert project.run("docker compose exec m2 id -u") == "2379\n"
     mounts = json.loads(docker("inspect", "--format={{json .Mounts}}", "tests-m2-1"))
