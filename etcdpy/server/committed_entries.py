@@ -25,7 +25,7 @@ from etcdpy.server.proposals import Result
 from etcdpy.server.scheduler import SLICE_S
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -78,6 +78,7 @@ class CommittedEntries:
         self.waiting: deque[Entry] = deque()
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
+        self._budget = StepBudget()  # of the current step
         self.queued_bytes = 0
         self.awaits_flush = False
         self._may_derive_history = True  # cached, so that later batches skip a lookup in uncompiled code
@@ -140,23 +141,25 @@ class CommittedEntries:
         damage = member.state.damage
         if not damage.is_healthy and not damage.applies_entries:
             return False
-        started_at, first_index, wait = member.clock(), member.applied_index, DiskWait()
+        started_at, first_index = member.clock(), member.applied_index
+        self._budget = budget = StepBudget(self.rows_left)
         trail = self._trail
         try:
-            while waiting and self.rows_left > 0 and self._apply(waiting[0]):
+            while waiting and budget.rows_left > 0 and self._apply(waiting[0]):
                 entry = waiting.popleft()
                 member.applied_index = entry.index
                 member.applied_term = entry.term
                 if entry.index > trail.applied:
                     trail.add()
-                if wait.is_long():
-                    self.rows_left = 0
+                if budget.spend():
+                    budget.rows_left = 0
         except Exception as error:
             if not member.report_damage(error):
                 raise
             member.halt()  # the entry stays first in the queue
             return False
         finally:  # also runs if an entry fails, because the backend contains the earlier ones
+            self.rows_left = budget.rows_left
             if member.applied_index > self._covered_index:
                 # During the replay after a restart, the backend is ahead of the applied index. The backend's
                 # consistent index must not move back, or entries would be applied twice after the next crash.
@@ -201,7 +204,7 @@ class CommittedEntries:
         member, index = self._member, entry.index
         assert index == member.applied_index + 1, f"applying {index} after {member.applied_index}"
         is_covered = index <= self._covered_index
-        self.rows_left -= 1
+        self._budget.rows_left -= 1
         if entry.type:  # NORMAL is 0
             self._apply_conf_change(entry, is_covered)
         elif is_covered:
@@ -214,10 +217,10 @@ class CommittedEntries:
         return True
 
     def _apply_request(self, entry: Entry) -> bool:
-        applier = self._member.state.applier
+        applier, budget = self._member.state.applier, self._budget
         request: Any = None
         if applier.is_busy:
-            result = applier.resume(self.rows_left + 1)
+            result = applier.resume(budget.rows_left + 1)
         else:
             try:
                 decoded = decode_entry(entry.data)
@@ -230,8 +233,8 @@ class CommittedEntries:
                 result = self._change_account(kind, request, info, entry.index)
             else:
                 needs_response = kind not in _READING_KINDS or entry.data in self._pending
-                result = applier.apply(kind, request, info, entry.index, needs_response, self.rows_left + 1)
-        self.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
+                result = applier.apply(kind, request, info, entry.index, needs_response, budget.rows_left + 1)
+        budget.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
         if result is not None:
             self._answer(entry, applier.kind_name, request, result)
         elif applier.needs_flush:
@@ -241,7 +244,7 @@ class CommittedEntries:
     def _change_account(self, kind: str, request: Any, info: AuthInfo, index: int) -> Result | None:
         state = self._member.state
         before = version_of(state.auth)
-        result = state.applier.apply(kind, request, info, index, True, self.rows_left + 1)
+        result = state.applier.apply(kind, request, info, index, True, self._budget.rows_left + 1)
         if version_of(state.auth) != before:
             log_change(self._member.log, kind, request, info.username)
         return result

@@ -27,7 +27,7 @@ from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
 from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket, DamagedRecord
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -206,11 +206,10 @@ class DamageGuard(Guard):
         self._check_some(store, steps, done)
 
     def _check_some(self, store: Store, steps: Iterator[int], done: Checked) -> None:
-        member, rows, wait = self._member, 0, DiskWait()
+        member, budget = self._member, StepBudget(store.rows_max)
         try:
             for visited in steps if member.state.store is store and not member.is_stopped else ():
-                rows += visited
-                if rows >= store.rows_max or wait.is_long():
+                if budget.spend(visited):
                     member.scheduler.add(partial(self._check_some, store, steps, done))
                     return
         except READ_ERRORS as error:

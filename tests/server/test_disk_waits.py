@@ -17,7 +17,7 @@ from etcdpy.server.space.quota_compaction import HistorySearch
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
-from etcdpy.storage.backend import BackendCorrupt, Bucket, disk_wait
+from etcdpy.storage.backend import BackendCorrupt, Bucket, budget
 from etcdpy.storage.backend.mapping import Mapping
 from tests.server.test_stepped_write import State
 from tests.server.three_members import ThreeMembers
@@ -62,7 +62,7 @@ def steps_of(step):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="evicts a file from the page cache")
 def test_a_step_is_ended_by_page_faults_and_not_by_time(state, monkeypatch):
-    monkeypatch.setattr(disk_wait, "perf_counter", map(float, count()).__next__)
+    monkeypatch.setattr(budget, "perf_counter", map(float, count()).__next__)
     assert len(chunks_of(state)) == 1
     state.backend.close()
     with state.backend.path.open("rb") as file:
@@ -96,13 +96,22 @@ def test_scans_of_records(state, slow_disk):
 def test_a_step_ends_within_five_slow_lookups(monkeypatch, counter, cached):
     usage = [0] * 16
     monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage(usage))
-    monkeypatch.setattr(disk_wait, "perf_counter", lambda: 0.1 * usage[counter])
-    wait = disk_wait.DiskWait()
-    assert not any(wait.is_long() for _ in range(cached))
+    monkeypatch.setattr(budget, "perf_counter", lambda: 0.1 * usage[counter])
+    step = budget.StepBudget()
+    assert not any(step.spend() for _ in range(cached))
     for reads in range(1, 6):
         usage[counter] = reads
-        is_long = wait.is_long()
-    assert is_long
+        is_over = step.spend()
+    assert is_over
+
+
+def test_a_budget_ends_with_its_rows_its_bytes_or_the_disk(slow_disk):
+    def lookups(step):
+        return 1 + sum(1 for _ in iter(lambda: step.spend(2, 10), True))
+
+    assert lookups(budget.StepBudget(20, 1000, may_wait=True)) == 10
+    assert lookups(budget.StepBudget(20, 55, may_wait=True)) == 6
+    assert lookups(budget.StepBudget(20, 1000)) == 3
 
 
 def test_snapshots(state, request):

@@ -30,7 +30,7 @@ from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.errors import ServerError, UnreadableResponse
 from etcdpy.state.lease import LeaseError
 from etcdpy.state.mvcc import CorruptStore, MvccError
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.errors import damaged
 
 if TYPE_CHECKING:
@@ -119,14 +119,13 @@ class SteppedWrite:
         if self._is_staged:
             self._store.switch_view()
             rows_max = min(rows_max, STAGED_ROWS_MAX)
-        wait = DiskWait()
+        budget, rows_min = StepBudget(rows_max), min(rows_max, SLOW_ROWS_MIN)
         try:
-            while not (self.needs_flush or (self._may_pause and self.rows >= rows_max)):
-                if self._may_pause and wait.is_long():
-                    rows_max = min(rows_max, SLOW_ROWS_MIN)
+            while not (self.needs_flush or (self._may_pause and budget.spend() and self.rows >= rows_min)):
                 step = next(steps)
                 if isinstance(step, int):
                     self.rows += step
+                    budget.rows_left -= step
                 else:
                     self.needs_flush = step is Signal.FLUSH
         except StopIteration as end:

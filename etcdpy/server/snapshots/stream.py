@@ -16,7 +16,7 @@ from etcdpy.server.snapshots.contents import describe, meta_rows
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, READ_ERRORS, Bucket
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.outlines import read_outlines
 from etcdpy.storage.backend.reader import AFTER
 
@@ -161,7 +161,7 @@ class OpenSnapshot:
     def _read_records(self, last: bytes) -> list[Row]:
         start = last + AFTER if last else b""
         with self._store.backend.view() as view:
-            return view.sized_page(Bucket.KEY, start, self._end, self._store.rows_max, STEP_BYTES, DiskWait())
+            return view.sized_page(Bucket.KEY, start, self._end, StepBudget(self._store.rows_max, STEP_BYTES))
 
     @property
     def records_page(self) -> int:

@@ -19,7 +19,7 @@ from etcdpy.server.space.actions import Action
 from etcdpy.server.space_report import has_room
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
 
@@ -82,19 +82,19 @@ class HistorySearch:
 
     def step(self, rows_max: int) -> bool:
         """Read a page of links and their records. Return whether there are more."""
-        backend, start_bytes, wait = self.store.backend, self.freed_bytes, DiskWait()
+        backend, budget = self.store.backend, StepBudget(bytes_max=STEP_BYTES)
         rows, next_start = backend.page(
             Bucket.LINKS, self._position, encode_main(self.last_revision + 1), rows_max
         )
         for revision, replaced in rows:
-            self._revision = main_of(revision)
+            self._revision, freed_before = main_of(revision), self.freed_bytes
             self._count(replaced[:REVISION_BYTES])
             if self._count(revision + TOMBSTONE_MARK):  # a tombstone is only removed by a later compaction
                 self._revision = min(self._revision + 1, self.last_revision)
             marked_bytes = self._marks[-1][1] if self._marks else 0
             if self.freed_bytes - marked_bytes > self._enough_bytes // MARKS:
                 self._marks.append((self._revision, self.freed_bytes))
-            if self.freed_bytes - start_bytes > STEP_BYTES or wait.is_long():
+            if budget.spend(1, self.freed_bytes - freed_before):
                 next_start = revision + AFTER
                 break
         self._position = next_start or b""

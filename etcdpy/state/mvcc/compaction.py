@@ -55,7 +55,7 @@ from etcdpy.state.mvcc.records import (
     main_of,
 )
 from etcdpy.storage.backend import Backend, Bucket, DamagedRecord
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.reader import AFTER
 
@@ -109,8 +109,7 @@ class Compaction:
         self._is_resumed = is_resumed
         self._has_hash = not is_resumed
         self._unlinked: dict[bytes, bytes] = {}  # for each key, the revision of its newest damaged link
-        self._read_bytes = 0  # size of the records read in the current step
-        self._wait = DiskWait()
+        self._budget = StepBudget()
         self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
         self._position: bytes | None = b""  # start of the next window in LINKS
@@ -120,15 +119,12 @@ class Compaction:
 
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
-        self._rows_max, self._read_bytes, self._wait = limit, 0, DiskWait()
+        self._rows_max, self._budget = limit, StepBudget(bytes_max=PAGE_BYTES)
         self.unfetched = []
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
         self._digests = []
         return has_more
-
-    def _is_step_over(self) -> bool:
-        return self._read_bytes > PAGE_BYTES or self._wait.is_long()
 
     def _run(self) -> Iterator[bool]:
         if self._is_resumed:
@@ -181,7 +177,7 @@ class Compaction:
             for place, (revision, link) in enumerate(links):
                 if not place % FETCHED_LINKS and self._backend.is_cold:
                     self.unfetched = _records_of(links[place : place + FETCHED_LINKS])
-                if self.unfetched or self._is_step_over():
+                if self.unfetched or self._budget.spend():
                     yield True
                 entry = split_link(link)[0]
                 if self._is_replaced(entry, revision):
@@ -229,7 +225,7 @@ class Compaction:
             # The checksums list the records, and unlike the records they can be scanned past damage.
             sums, position = self._backend.page(_SUMS, position, self._end, self._rows_max)
             for record, _ in sums:
-                if self._is_step_over():
+                if self._budget.spend():
                     yield True
                 newer = self._unlinked.get(record_key(self._peek(record) or b""), b"")
                 if record[:REVISION_BYTES] < newer and not self._is_damaged(record):
@@ -246,7 +242,7 @@ class Compaction:
             if not place % FETCHED_LINKS and self._backend.is_cold:
                 self.unfetched = records[place : place + FETCHED_LINKS]
             is_at_limit = place > 0 and not place % self._rows_max  # which may fall during a batch
-            if self.unfetched or is_at_limit or self._is_step_over():
+            if self.unfetched or is_at_limit or self._budget.spend():
                 yield True
             needs_digests = self._hashes.has_digests(self.revision)
             # Skip the read if no digest is needed and the record cannot have been removed already.
@@ -263,7 +259,7 @@ class Compaction:
         links, position = backend.page(_LINKS, start, end, self._rows_max)
         kept_tombstones = encode_main(self.revision)
         for revision, _ in links:
-            if self._is_step_over():
+            if self._budget.spend():
                 return revision
             backend.delete(_LINKS, revision)
             if revision < kept_tombstones:
@@ -325,13 +321,13 @@ class Compaction:
         except DamagedRecord as error:
             self._report(Finding(str(error), None, True))
             return self._peek(record) or b""
-        self._read_bytes += len(data or b"")
+        self._budget.bytes_left -= len(data or b"")
         return data
 
     def _peek(self, record: bytes) -> bytes | None:
         """Return a record without comparing it with its checksum."""
         data = self._backend.unchecked_record(record)
-        self._read_bytes += len(data or b"")
+        self._budget.bytes_left -= len(data or b"")
         return data
 
     def _is_damaged(self, record: bytes) -> bool:

@@ -8,7 +8,7 @@ from typing import Final
 
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
 from etcdpy.storage.backend import Backend, Bucket
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
 
 _INDEX: Final = Bucket.INDEX.value
@@ -119,14 +119,14 @@ class IndexScan:
     def _follow_links(self, rows_max: int) -> tuple[list[bytes], list[bytes]]:
         keys: list[bytes] = []
         entries: list[bytes] = []
-        before, done, wait = self._before, 0, DiskWait()
+        before, done, budget = self._before, 0, StepBudget(rows_max - self.rows)
         for newest in self._entries:
             entry: bytes | None = newest
             if newest >= before:
                 if done and self.rows >= rows_max:
                     break
                 entry, links = follow_links(self._backend, newest, before)
-                self.rows += rows_max if wait.is_long() else links
+                self.rows = max(self.rows + links, rows_max if budget.spend(links) else 0)
             if entry is not None and len(entry) != TOMBSTONE_BYTES:
                 entries.append(entry)
                 if self._with_keys:

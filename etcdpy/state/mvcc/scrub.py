@@ -27,8 +27,8 @@ from etcdpy.state.mvcc.record_pages import FIRST_PAGE_ROWS, PAGE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, is_tombstone, main_of
 from etcdpy.storage.backend import NAMES, BackendCorrupt, BackendError, Bucket, DamagedRecord, Reader
 from etcdpy.storage.backend.buckets import DIGESTED
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.checksums import record_sum
-from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.errors import READ_ERRORS
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK
@@ -66,7 +66,7 @@ class CrossCheck:
         self._compacted = 0
         self._has_bad_page = False
         self._found: list[Finding] = []  # in the current step
-        self._read_rows = self._read_bytes = 0  # in the current step
+        self._budget = StepBudget()
 
     def steps(self) -> Steps:
         """Run the pass, and yield the findings of each step."""
@@ -103,7 +103,7 @@ class CrossCheck:
         size, failures = min(FIRST_PAGE_ROWS, self._rows_max), 0
         while position is not None and (bucket == _INDEX or position < self._end):
             start = position
-            self._read_rows = self._read_bytes = 0
+            self._budget = StepBudget(4 * self._rows_max, PAGE_BYTES)
             try:
                 self._compacted = compacted_revision(self._backend)
                 rows, position = self._page(bucket, start, size)
@@ -146,12 +146,11 @@ class CrossCheck:
         self, bucket: int, rows: list[Row], start: bytes, check: Callable[[bytes, bytes], None]
     ) -> bytes | None:
         """Check rows until the step has read enough. Return the first key that is left, or None."""
-        wait = DiskWait()
         for key, value in rows:
             if key < start or not key:
                 self._found.append(Finding(f"the bucket {NAMES[Bucket(bucket)].decode()} is out of order"))
                 continue
-            if self._read_rows > 4 * self._rows_max or self._read_bytes > PAGE_BYTES or wait.is_long():
+            if self._budget.spend():
                 return key
             start = key + AFTER
             self.rows += 1
@@ -165,7 +164,7 @@ class CrossCheck:
 
     def _check_record(self, record: bytes, data: bytes) -> None:
         """Check that a record, which matches its checksum if it has one, is reachable from its key."""
-        self._read_bytes += len(data)
+        self._budget.bytes_left -= len(data)
         if data:  # a restore bumps the revision with an empty record, which has no key
             key = record_key(data)
             try:
@@ -218,7 +217,7 @@ class CrossCheck:
             return None
         # Every entry of this record is below the bound, because a create revision is less than 2 ** 63.
         found, links = follow_links(self._backend, entry, record[:REVISION_BYTES] + b"\xff")
-        self._read_rows += 1 + links
+        self._budget.rows_left -= 1 + links
         return found
 
     def _matches(self, key: bytes, entry: bytes) -> bool:
@@ -237,8 +236,8 @@ class CrossCheck:
 
     def _read(self, record: bytes) -> bytes | None:
         data = self._backend.get(_KEY, record)
-        self._read_rows += 1
-        self._read_bytes += len(data or b"")
+        self._budget.rows_left -= 1
+        self._budget.bytes_left -= len(data or b"")
         return data
 
     def _confirmed_key(self, record: bytes) -> bytes | None:

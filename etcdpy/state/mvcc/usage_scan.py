@@ -13,7 +13,7 @@ from etcdpy.state.mvcc.store import Store
 from etcdpy.state.mvcc.values import STEP_BYTES
 from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import Bucket
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
@@ -31,9 +31,7 @@ class UsageScan:
         self._sums = sums
         self._position: bytes | None = prefix
         self._page_rows = STEP_RECORDS
-        self._records_left = 0
-        self._bytes_left = 0
-        self._wait = DiskWait()
+        self._budget = StepBudget()
         # The key that is being measured, and the entry of its next older record.
         self._key = b""
         self._older: bytes | None = None
@@ -44,11 +42,11 @@ class UsageScan:
 
     def step(self, store: Store) -> bool:
         """Read about `STEP_RECORDS` records or `STEP_BYTES` bytes. Return whether work remains."""
-        self._records_left = records_max = min(STEP_RECORDS, store.rows_max)
-        self._bytes_left, self._wait = STEP_BYTES, DiskWait()
+        records_max = min(STEP_RECORDS, store.rows_max)
+        self._budget = budget = StepBudget(records_max, STEP_BYTES)
         # Below this revision, compaction keeps at most one record per key.
         compacted = encode_main(store.compact_revision + 1)
-        if self._older is not None and (not self._finish_key(store, compacted) or self._is_step_over()):
+        if self._older is not None and (not self._finish_key(store, compacted) or budget.spend()):
             return True
         if self._position is None:
             return False
@@ -59,15 +57,12 @@ class UsageScan:
                 self._position = None
                 return False
             self._start_key(store, key, entry, compacted)
-            if not self._finish_key(store, compacted) or self._is_step_over():
+            if not self._finish_key(store, compacted) or budget.spend():
                 # Reread the rest of the page in the next step, because its entries may change meanwhile.
                 self._position, self._page_rows = key + AFTER, 2 * number
                 return True
         self._page_rows = 2 * page_rows
         return self._position is not None
-
-    def _is_step_over(self) -> bool:
-        return self._records_left <= 0 or self._bytes_left <= 0 or self._wait.is_long()
 
     def _start_key(self, store: Store, key: bytes, entry: bytes, compacted: bytes) -> None:
         self._key = key
@@ -82,7 +77,7 @@ class UsageScan:
     def _finish_key(self, store: Store, compacted: bytes) -> bool:
         """Read the current key's older records and add the key to the sums. Return False if unfinished."""
         while self._older is not None:
-            if self._is_step_over():
+            if self._budget.spend():
                 return False
             self._history_bytes += self._read(store, self._older, compacted)
         if self._versions:
@@ -93,9 +88,9 @@ class UsageScan:
         """Count an entry's record and find the next older entry. Return the bytes read (0 if compacted)."""
         record = store.backend.get(_KEY, entry if len(entry) == TOMBSTONE_BYTES else entry[:REVISION_BYTES])
         self._older = None if entry < compacted else replaced_entry(store.backend, entry)
-        self._records_left -= 1
+        self._budget.rows_left -= 1
         if record is None:
             return 0
         self._versions += 1
-        self._bytes_left -= len(record)
+        self._budget.bytes_left -= len(record)
         return len(record)

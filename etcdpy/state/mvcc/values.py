@@ -10,7 +10,7 @@ from typing import Final
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 
 _KEY: Final = Bucket.KEY.value
 
@@ -79,16 +79,15 @@ class Values:
             kept: whether to cache them.
         """
         kvs = []
-        wait = DiskWait()
+        budget = StepBudget(bytes_max=bytes_max)
         for entry in entries:
             data = self._cache.get(entry)
             if data is None:
                 data = self._load(entry, kept)
-                if wait.is_long():
-                    bytes_max = 0
+                budget.spend()
             kvs.append(data)
-            bytes_max -= len(data)
-            if bytes_max <= 0:
+            budget.bytes_left -= len(data)
+            if budget.bytes_left <= 0 or budget.has_waited:
                 break
         return kvs
 

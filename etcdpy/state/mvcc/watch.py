@@ -28,7 +28,7 @@ from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, EmptyWatchRange, Watch
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
 from etcdpy.storage.backend import READ_ERRORS
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -281,13 +281,13 @@ class WatchHub:
     ) -> None:
         self.pending_revisions += 1
         encoder = EventEncoder(self._store.previous)
-        wait = DiskWait()
+        budget = StepBudget()
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
             fields: list[bytes] = []
             try:
                 for position in positions:
-                    if prev_kv and wait.is_long():
+                    if prev_kv and budget.spend():
                         break  # a catch-up pass reads the previous values in steps
                     fields.append(encoder.encode(position, events[position], prev_kv))
             except READ_ERRORS as error:

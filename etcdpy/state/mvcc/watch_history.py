@@ -15,7 +15,7 @@ from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fie
 from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.storage.backend import READ_ERRORS
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -132,12 +132,12 @@ class HistoryPass:
         """Read one step's rows, plus an extra row to detect a revision's end. Return whether more remain."""
         rows: list[Event] = []
         self._rows = rows
-        size, wait = 0, DiskWait()
+        budget = StepBudget(bytes_max=CATCH_UP_BYTES_MAX)
         for event in islice(self._events, self._rows_max + 1):
             rows.append(event)
-            if size >= CATCH_UP_BYTES_MAX or wait.is_long():
+            if budget.spend():
                 return True
-            size += len(event.kv)
+            budget.bytes_left -= len(event.kv)
         return len(rows) > self._rows_max
 
     def _match_rows(self) -> Iterator[bool]:
@@ -146,17 +146,18 @@ class HistoryPass:
         If the step's budget runs out, the pass ends after the revision that is being encoded.
         """
         encoder = EventEncoder(self._previous)
-        matches, matches_max, wait = 0, MATCHES_PER_ROW * self._rows_max, DiskWait()
+        matches_max = MATCHES_PER_ROW * self._rows_max
+        budget = StepBudget(matches_max)
         for position, event in enumerate(self._rows):
             revision = event.mod_revision
             if revision > self.last:
                 break
-            if matches >= matches_max:
-                matches = 0
+            if budget.rows_left <= 0:
+                budget = StepBudget(matches_max)
                 self._join_histories()
                 yield True
             for group in self._readers.find(event.key):
-                matches += 1
+                budget.rows_left -= 1
                 if group.accepts(event.type):
                     history = self._histories.get(group)
                     if history is None:
@@ -164,12 +165,12 @@ class HistoryPass:
                     field = self._encode(encoder, position, group)
                     history.revisions.append(revision)
                     history.fields.append(field)
-                    matches += len(field) >> 10
-            if matches >= matches_max:
+                    budget.rows_left -= len(field) >> 10
+            if budget.rows_left <= 0:
                 self.last = revision
-            elif wait.is_long():
+            elif budget.spend():
                 yield True
-                wait = DiskWait()
+                budget = StepBudget(budget.rows_left)
         self._join_histories()
 
     def _encode(self, encoder: EventEncoder, position: int, group: WatcherGroup) -> bytes:

@@ -36,7 +36,7 @@ Read `layers` first, then `backend`.
     tally           the size that counts toward the quota
     defragment      copying into a dense file while writes continue
     deletion        freeing a large file without stalling the disk
-    disk_wait       ending a step that reads from the disk
+    budget          the rows, bytes and disk wait after which a step ends
     residency       keeping the file in the page cache, and `--memory-mlock`
 """
 

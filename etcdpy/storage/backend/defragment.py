@@ -26,6 +26,7 @@ import lmdb
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage.backend.buckets import Bucket
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.committer import sort_keys
 from etcdpy.storage.backend.environment import Database, remove_file, replace_file
 from etcdpy.storage.backend.errors import BackendError, BackendFull, translate
@@ -201,7 +202,8 @@ class Copy:
         if self._table == Bucket.KEY:
             with self._source.reader() as view:
                 start = self._last + AFTER if self._last else b""
-                return view.sized_page(Bucket.KEY, start, b"\xff" * (CHUNK + 1), STEP_ROWS, STEP_BYTES)
+                budget = StepBudget(STEP_ROWS, STEP_BYTES, may_wait=True)
+                return view.sized_page(Bucket.KEY, start, b"\xff" * (CHUNK + 1), budget)
         with self._source.env.begin() as txn:
             self._source.set_scanning(True)
             try:

@@ -15,7 +15,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from etcdpy.storage.backend.buckets import NAMES, Bucket
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.errors import DamagedRecord, damaged
 from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
@@ -42,12 +42,12 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
             by a damaged branch, and would skip records.
     """
     rows: list[Outline] = []
-    previous, total_bytes, has_resumed, wait = b"", 0, not last, DiskWait()
+    previous, has_resumed, budget = b"", not last, StepBudget(LEAVES_MAX, VALUE_BYTES_MAX)
     try:
         with database.view() as view:
             file_bytes = database.size_bytes
             root: int = TABLE.unpack(view.read(NAMES[Bucket.KEY], b""))[7]
-            for leaves, page in enumerate(() if root == NO_PAGE else _leaves(database, root, last, 1), 1):
+            for page in () if root == NO_PAGE else _leaves(database, root, last, 1):
                 for place in range(_node_count(page)):
                     node = _node_at(page, place)
                     key = _key_of(page, node)
@@ -61,10 +61,10 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
                         return rows
                     else:
                         rows.append((key, size))
-                        total_bytes += size
+                        budget.bytes_left -= size
                 if not has_resumed:
                     raise BadPages("a branch leads to the wrong leaf")
-                if rows and (leaves >= LEAVES_MAX or total_bytes >= VALUE_BYTES_MAX or wait.is_long()):
+                if budget.spend(1) and rows:
                     rows_max = len(rows)  # end at the next key, which confirms the order of the last one
     except (BadPages, IndexError, struct.error, OSError, OverflowError) as error:
         raise damaged(database.path, "a page of its records cannot be read") from error

@@ -15,8 +15,8 @@ from typing import Any, Final, Self
 import lmdb
 
 from etcdpy.storage.backend.buckets import DIGESTED, NAMES, Bucket
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.checksums import digest_of, first_damaged, is_intact
-from etcdpy.storage.backend.disk_wait import DiskWait
 from etcdpy.storage.backend.errors import BackendCorrupt, DamagedRecord
 from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
 from etcdpy.storage.backend.seal import Seal, stored_seal
@@ -206,7 +206,7 @@ class Reader:
             while more:
                 rows: list[Row]
                 if is_sized:
-                    rows = self._scan(iterator, size, PIECE_BYTES_MAX, DiskWait())
+                    rows = self._scan(iterator, StepBudget(size, PIECE_BYTES_MAX))
                 else:
                     rows = list(islice(iterator, size))
                 more = bool(rows) if is_sized else len(rows) == size
@@ -257,40 +257,29 @@ class Reader:
             values += [value for _, value in rows]
         return values, None
 
-    def sized_page(
-        self,
-        bucket: int,
-        start: bytes,
-        end: bytes,
-        rows_max: int,
-        bytes_max: int,
-        wait: DiskWait | None = None,
-    ) -> list[Row]:
-        """Return the first rows of [start, end), stopping at `rows_max` rows or `bytes_max` bytes of values.
+    def sized_page(self, bucket: int, start: bytes, end: bytes, budget: StepBudget) -> list[Row]:
+        """Return the first rows of [start, end), as far as the budget goes. Only values count as bytes.
 
-        The row that reaches `bytes_max` is included. The bucket must have no long keys. A caller on the
-        event loop passes `wait`, which ends the page early if the disk is slow.
+        The row that uses up the budget is included. The bucket must have no long keys.
         """
         rows: list[Row] = []
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             if cursor.set_range(start) if start else cursor.first():
-                rows = self._scan(cursor.iternext(), rows_max, bytes_max, wait)
+                rows = self._scan(cursor.iternext(), budget)
         del rows[bisect_left(rows, end, key=_row_key) :]
         if bucket == _KEY:
             self._check_records(rows, start, end, not rows)
         return rows
 
-    def _scan(self, rows: Iterator[Any], rows_max: int, bytes_max: int, wait: DiskWait | None) -> list[Row]:
-        """Return up to `rows_max` rows, stopping as soon as their values add up to `bytes_max` or more."""
+    def _scan(self, rows: Iterator[Any], budget: StepBudget) -> list[Row]:
+        """Return rows until they have used up the budget."""
         taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
-        found: Iterator[Any] = islice(rows, rows_max)
         self._set_scanning(True)
         try:
-            for row in found:
+            for row in rows:
                 taken.append(row)
                 whole: Row = row
-                bytes_max -= len(whole[1])
-                if bytes_max <= 0 or (wait is not None and wait.is_long()):
+                if budget.spend(1, len(whole[1])):
                     break
         finally:
             self._set_scanning(False)

@@ -15,7 +15,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from etcdpy.storage.backend.disk_wait import DiskWait
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.file_check import (
     BRANCH,
@@ -110,9 +110,8 @@ class TableCheck:
         self._file = file = PageFile(descriptor, txn_id)
         if txn_id is None:  # this may read the whole free list, which is too much for a member's step
             file.check_length()
-        self._wait = DiskWait()
+        self._budget = StepBudget()
         self._is_part_over = False
-        self._part_bytes = 0
         self._page_bytes = file.page_bytes
         self._on_read = on_read
         self._pages = min(file.page_count, file.stored_pages)
@@ -131,13 +130,13 @@ class TableCheck:
         """Check one of `tables`, or FREE_TREE."""
         self.check_part(name, b"", 0)
 
-    def check_part(self, name: bytes, start: bytes, leaves_max: int) -> bytes | None:
+    def check_part(self, name: bytes, start: bytes, leaves_max: int, may_wait: bool = False) -> bytes | None:
         """Check up to `leaves_max` leaves (0 for all) from `start`. Return the next start, if any.
 
-        A limited part also ends when it has waited for the disk or has read `_PART_BYTES`, even in the middle
-        of a leaf.
+        A limited part also ends when it has read `_PART_BYTES` or, unless it `may_wait`, has waited for the
+        disk. It may end in the middle of a leaf.
         """
-        self._part_bytes = 0
+        self._budget = StepBudget(bytes_max=_PART_BYTES, may_wait=may_wait)
         try:
             if name == FREE_TREE:
                 root, rows = self._file.free_root, self._file.free_rows
@@ -226,8 +225,7 @@ class TableCheck:
         return page
 
     def _read(self, number: int, count: int) -> bytes:
-        self._part_bytes += count * self._page_bytes
-        self._is_part_over = self._wait.is_long() or self._part_bytes >= _PART_BYTES
+        self._is_part_over = self._budget.spend(0, count * self._page_bytes)
         return self._file.read(number, count * self._page_bytes)
 
     def _mark(self, number: int, count: int) -> None:

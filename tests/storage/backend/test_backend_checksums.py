@@ -9,6 +9,7 @@ import pytest
 
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.file_check import PageFile
 from etcdpy.storage.backend.transaction import Transaction
@@ -63,7 +64,9 @@ READS = {
     "page": lambda backend: backend.page(Bucket.KEY, VICTIM, END, 5),
     "end of a range": lambda backend: backend.page(Bucket.KEY, encode_revision(99), encode_revision(101), 5),
     "value_page": lambda backend: backend.value_page(Bucket.KEY, VICTIM, END, 5),
-    "sized_page": in_view(lambda view: view.sized_page(Bucket.KEY, b"", END, RECORDS, 1 << 20)),
+    "sized_page": in_view(
+        lambda view: view.sized_page(Bucket.KEY, b"", END, StepBudget(RECORDS, may_wait=True))
+    ),
     "whole": in_view(lambda view: list(view.items(Bucket.KEY))),
 }
 DAMAGES = {
