@@ -71,7 +71,7 @@ def patient_handshakes() -> Iterator[None]:
 def slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let each lookup in this process seem to wait for the disk, so that steps end as early as they can."""
     reads = count()
-    monkeypatch.setattr("etcdpy.storage.backend.disk_wait.perf_counter", map(float, count()).__next__)
+    monkeypatch.setattr("etcdpy.storage.backend.budget.perf_counter", map(float, count()).__next__)
     monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage([next(reads)] * 16))
 
 
