@@ -2,7 +2,8 @@
 
 Entries are usually applied in the same Raft loop turn that commits them. Work that exceeds one step's row
 budget, such as a backlog or a large entry (`server.apply.stepped_write`), continues as a scheduler job. The
-applied index advances only after the last step of an entry.
+applied index advances only after the last step of an entry. If the file is larger than memory, entries also
+wait until their pages have been fetched (`server.apply.entry_fetches`).
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from etcdpy.raft.messages import ConfChangeType
 from etcdpy.server import member_log
 from etcdpy.server.account_log import ACCOUNT_KINDS, log_change, version_of
 from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.apply.entry_fetches import EntryFetches
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.errors import Damaged, NoSpace, PermanentlyRemoved, UnreadableEntry
@@ -25,7 +27,7 @@ from etcdpy.server.proposals import Result
 from etcdpy.server.scheduler import SLICE_S
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
-from etcdpy.storage.backend.budget import StepBudget
+from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -77,6 +79,7 @@ class CommittedEntries:
         self._on_step = on_step
         self.waiting: deque[Entry] = deque()
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
+        self._fetches = EntryFetches(self.waiting, self._job.wake)
         self.rows_left = member.scheduler.rows_max
         self._budget = StepBudget()  # of the current step
         self.queued_bytes = 0
@@ -108,6 +111,7 @@ class CommittedEntries:
     def cover(self, index: int) -> None:
         """Continue with a new database, which already contains the entries up to `index`."""
         self.awaits_flush = False
+        self._fetches.clear()
         self._covered_index = index
         self._trail = self._background.comparison.begin_epoch()
         self.resume()
@@ -141,6 +145,12 @@ class CommittedEntries:
         damage = member.state.damage
         if not damage.is_healthy and not damage.applies_entries:
             return False
+        ready_index = UNLIMITED
+        # A fetch may read more than its entries, and LMDB can crash on a damaged page.
+        if member.state.backend.is_cold and waiting and not damage.is_found:
+            ready_index = self._fetches.advance(member.state, self._covered_index)
+            if ready_index <= member.applied_index:
+                return False
         started_at, first_index = member.clock(), member.applied_index
         self._budget = budget = StepBudget(self.rows_left)
         trail = self._trail
@@ -151,7 +161,7 @@ class CommittedEntries:
                 member.applied_term = entry.term
                 if entry.index > trail.applied:
                     trail.add()
-                if budget.spend():
+                if budget.spend() or entry.index == ready_index:
                     budget.rows_left = 0
         except Exception as error:
             if not member.report_damage(error):
@@ -237,9 +247,11 @@ class CommittedEntries:
         budget.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
         if result is not None:
             self._answer(entry, applier.kind_name, request, result)
-        elif applier.needs_flush:
+            return True
+        self._fetches.count_step(applier.rows)
+        if applier.needs_flush:
             self._flush()
-        return result is not None
+        return False
 
     def _change_account(self, kind: str, request: Any, info: AuthInfo, index: int) -> Result | None:
         state = self._member.state

@@ -56,8 +56,9 @@ def test_the_pause_is_longer_only_for_many_writes_and_without_urgency(monkeypatc
             assert factor_after(300) == 1
         assert factor_after(300) == BUSY_PAUSE_FACTOR
     with monkeypatch.context() as patch:
-        patch.setattr(type(compactor), "unfetched", [b"record"])
-        member.state.backend.fetch = lambda _records, _bytes_max, done: compact(0) and done()
+        patch.setattr(type(compactor), "unfetched", iter)
+        member.state.backend.fetch = lambda _queue, _lookups, done: compact(0) and not done()
+        compactions._end_sleep()
         patch.setattr(member, "config", replace(member.config, compaction_sleep_interval_s=5.0))
         assert factor_after(300) == 2 * BUSY_PAUSE_FACTOR, "the wait for the disk counts"
     step_s = 2.0

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.auto_compaction import AutoCompactor
 from etcdpy.server.background.compaction_holds import CompactionHolds
 from etcdpy.server.errors import DataLoss
+from etcdpy.storage.backend.fetching import Queue
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,8 +32,6 @@ BUSY_QUOTA_SHARE_MAX = 0.6
 BUSY_PAUSE_S_MAX = 1.0
 # Writes are applied in batches, so their rate is measured over at least this time.
 RATE_S_MIN = 0.1
-# A fetch stops at this size. The event loop reads the remaining records of its links itself.
-FETCHED_BYTES_MAX = 32 << 20
 STUCK_TEXT = (
     "the revision is compacted, but its records cannot be removed, because the database is damaged. If no "
     "healthy member can repair it, stop the member and run `etcdpyutl salvage`"
@@ -60,6 +60,7 @@ class Compactions:
         self._measured_at, self._measured_index, self._writes_per_s = 0.0, 0, 0.0
         self._holds = CompactionHolds(member)
         self._is_sleeping = False
+        self._fetch_s = 0.0  # the duration of the fetch for the next step
         self._callbacks: list[Callable[[Exception | None], None]] = []
         self._stuck: Compactor | None = None  # a repair replaces the compactor, which ends this state
         self._job = member.scheduler.job("compaction", self._step, self._backlog)
@@ -119,16 +120,17 @@ class Compactions:
         self._is_sleeping = has_more
         if not has_more:
             self._finish(self._started_at)
-        elif records := state.store.compactor.unfetched:  # such a step is only a part of a batch
-            state.backend.fetch(records, FETCHED_BYTES_MAX, lambda: self._sleep(began, took_s, 0))
+        elif state.store.compactor.unfetched is not None:  # such a step is only a part of a batch
+            self._sleep(took_s, 0)
         else:
-            self._sleep(began, took_s, config.compaction_sleep_interval_s)
+            self._sleep(took_s, config.compaction_sleep_interval_s)
         return False
 
-    def _sleep(self, began: float, took_s: float, interval_s: float) -> None:
-        """Pause after a step. Busy writers compete for the disk, so the fetch counts as work too."""
-        now = self._member.clock()
-        busy_s = min(BUSY_PAUSE_FACTOR * (now - began), BUSY_PAUSE_S_MAX) if self._gives_way(now) else 0
+    def _sleep(self, took_s: float, interval_s: float) -> None:
+        """Pause after a step. Busy writers compete for the disk, so its fetch counts as work too."""
+        work_s, self._fetch_s = took_s + self._fetch_s, 0.0
+        gives_way = self._gives_way(self._member.clock())
+        busy_s = min(BUSY_PAUSE_FACTOR * work_s, BUSY_PAUSE_S_MAX) if gives_way else 0
         self._timer.call_later(interval_s or max(took_s, busy_s), self._end_sleep)
 
     def _gives_way(self, now: float) -> bool:
@@ -167,9 +169,18 @@ class Compactions:
             self._continue(None)
 
     def _continue(self, error: BackendError | None) -> None:
-        self._is_sleeping = False
-        if error is None:  # on error, the member is exiting or a snapshot is replacing the store
-            self.resume()
+        """Fetch for the next step. That comes after the pause, in which its pages could be evicted."""
+        state = self._member.state
+        if error is not None:  # the member is exiting, or a snapshot is replacing the store
+            self._is_sleeping = False
+            return
+        lookups, fetched = state.store.compactor.unfetched, partial(self._fetched, self._member.clock())
+        if lookups is None or not state.backend.fetch(Queue.SCANS, lookups, fetched):
+            fetched()
+
+    def _fetched(self, began: float) -> None:
+        self._is_sleeping, self._fetch_s = False, self._member.clock() - began
+        self.resume()
 
     def _finish(self, started_at: float) -> None:
         metrics, now = self._member.state.store.metrics, self._member.clock()

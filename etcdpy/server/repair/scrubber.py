@@ -9,6 +9,8 @@ from etcdpy.state.mvcc.errors import FINDINGS_MAX, Finding
 from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
 from etcdpy.storage.backend import BackendCorrupt
 from etcdpy.storage.backend.errors import READ_ERRORS
+from etcdpy.storage.backend.fetching import Queue
+from etcdpy.storage.backend.lookups import fetch_small_buckets
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Platform
     from etcdpy.state.mvcc.scrub import Steps
     from etcdpy.storage.backend import Backend
+    from etcdpy.storage.backend.fetching import Lookups
 
 # The delay of a pass after a start, or after the database was replaced.
 START_DELAY_S: Final = 1.0
@@ -47,7 +50,9 @@ class Scrubber:
         self._steps: Steps | None = None
         self._findings: dict[Finding, None] = {}  # an ordered set
         self._began_at = 0.0
-        self._owed_s = 0.0  # the time spent in steps since the last pause
+        self._owed_s = 0.0  # the time spent in steps and their fetches since the last pause
+        self._unfetched: Lookups | None = None  # what the next step will read
+        self._is_fetching = False
         self._has_view = self._adds_sums = False
         self._urgent: Callable[[], None] | None = None
         self._generation = 0  # timers cannot be cancelled, so those of an earlier generation do nothing
@@ -75,6 +80,7 @@ class Scrubber:
         if self._steps is not None:
             self._steps.close()
         self._steps, self._has_view = None, False
+        self._unfetched, self._is_fetching = None, False
         self._findings = {}
         self._generation += 1
 
@@ -90,11 +96,15 @@ class Scrubber:
         rows_max = min(STEP_ROWS, self._member.scheduler.rows_max)
         try:
             self._has_view = True
-            for _ in backend.check_free_pages():
+            for lookups in backend.check_free_pages():
+                self._unfetched = lookups
                 yield []
             self._has_view = False
-            for _ in backend.check_table_pages():
+            for lookups in backend.check_table_pages():
+                self._unfetched = lookups
                 yield []
+            self._unfetched = fetch_small_buckets
+            yield []
             self._has_view = True
             with backend.view() as view:
                 yield from check_small_buckets(view, backend.explain, rows_max)
@@ -105,11 +115,14 @@ class Scrubber:
                 return  # LMDB may abort if it scans a bad page
         self._has_view = False
         yield []  # so that `_step` checks whether the next step may write
-        yield from CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums).steps()
+        check = CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums)
+        for findings in check.steps():
+            self._unfetched = check.unfetched
+            yield findings
 
     def _step(self) -> bool:
         member, state = self._member, self._member.state
-        if self._steps is None:
+        if self._steps is None or self._is_fetching:
             return False
         if state.damage.is_halted or state.backend.failure is not None:
             self._abandon()  # the next database gets a new pass
@@ -117,6 +130,8 @@ class Scrubber:
         may_write = self._adds_sums and not self._has_view
         if may_write and (state.applier.is_busy or state.backend.pending_operations > OPERATIONS_MAX):
             self._platform.loop.call_later(RETRY_S, self._job.wake)
+            return False
+        if self._start_fetch(state.backend):
             return False
         began = member.clock()
         findings = next(self._steps, None)
@@ -133,6 +148,20 @@ class Scrubber:
             return True
         self._platform.loop.call_later(self._take_pause(), self._job.wake)
         return False
+
+    def _start_fetch(self, backend: Backend) -> bool:
+        """Fetch the pages of the next step if the backend is cold. Return whether the step must wait."""
+        lookups, self._unfetched = self._unfetched, None
+        if lookups is not None and backend.is_cold:
+            fetched = partial(self._fetched, self._generation, self._member.clock())
+            self._is_fetching = backend.fetch(Queue.SCANS, lookups, fetched)
+        return self._is_fetching
+
+    def _fetched(self, generation: int, began: float) -> None:
+        if generation == self._generation:
+            self._is_fetching = False
+            self._owed_s += min(self._member.clock() - began, STEP_S_MAX)
+            self._job.wake()
 
     def _take_pause(self) -> float:
         pause_s, self._owed_s = PAUSE_FACTOR * self._owed_s, 0.0

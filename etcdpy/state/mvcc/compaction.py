@@ -23,7 +23,8 @@ is removed like any other, which is how a single member gets rid of it. Damage i
 then has no hash.
 """
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from functools import partial
 from heapq import merge
 from itertools import islice
 from typing import Final, Protocol
@@ -38,6 +39,7 @@ from etcdpy.state.mvcc.compaction_hash import (
 from etcdpy.state.mvcc.errors import FINDINGS_MAX, CorruptStore, Finding
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
+    Row,
     describes,
     forget,
     record_key,
@@ -54,12 +56,15 @@ from etcdpy.state.mvcc.records import (
     is_tombstone,
     main_of,
 )
-from etcdpy.storage.backend import Backend, Bucket, DamagedRecord
+from etcdpy.storage.backend import Backend, Bucket, DamagedRecord, Reader
 from etcdpy.storage.backend.budget import StepBudget
+from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.layers import Layers
+from etcdpy.storage.backend.lookups import FETCHED_BYTES_MAX, fetch_page, fetch_records
 from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
+_INDEX: Final = Bucket.INDEX.value
 _LINKS: Final = Bucket.LINKS.value
 _SUMS: Final = Bucket.SUMS.value
 
@@ -85,7 +90,7 @@ class Compaction:
         findings: receives the damage that the compaction meets.
 
     Attributes:
-        unfetched: records that the next step or its flush will probably read from the disk.
+        unfetched: what the next step or its flush will probably read from the disk.
     """
 
     def __init__(
@@ -100,7 +105,7 @@ class Compaction:
         is_resumed: bool,
     ) -> None:
         self.revision = revision
-        self.unfetched: list[bytes] = []
+        self.unfetched: Lookups | None = None
         self._backend = backend
         self._previous = previous
         self._metrics = metrics
@@ -120,11 +125,24 @@ class Compaction:
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
         self._rows_max, self._budget = limit, StepBudget(bytes_max=PAGE_BYTES)
-        self.unfetched = []
+        self.unfetched = None
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
         self._digests = []
         return has_more
+
+    def _put_off(self, lookups: Lookups) -> None:
+        self.unfetched = lookups
+
+    def _fetch_links(self, start: bytes) -> Iterator[bool]:
+        """On a cold backend, end the step so that a page of links can be fetched."""
+        if self._backend.is_cold:
+            self._put_off(partial(fetch_page, _LINKS, start, self._rows_max))
+            yield True
+
+    def _record_pages(self, start: bytes, end: bytes) -> Iterator[list[Row]]:
+        """Yield pages of records. The step must end after each of them."""
+        return record_pages(self._backend, start, end, self._rows_max, self._put_off)
 
     def _run(self) -> Iterator[bool]:
         if self._is_resumed:
@@ -151,6 +169,7 @@ class Compaction:
         links = 0
         position: bytes | None = b""
         while position is not None:
+            yield from self._fetch_links(position)
             values, position = self._backend.value_page(_LINKS, position, self._end, self._rows_max)
             links += len(values)
             yield True
@@ -158,11 +177,12 @@ class Compaction:
             return
         tail: list[tuple[int, int]] = []
         rows_left = TAIL_ROWS_PER_LINK * links
-        for rows in record_pages(self._backend, encode_main(self._previous + 1), self._end, self._rows_max):
+        for rows in self._record_pages(encode_main(self._previous + 1), self._end):
             rows_left -= len(rows)
             if rows_left < 0:
                 return
-            tail.append(page_digest(rows))
+            if rows:
+                tail.append(page_digest(rows))
             yield True
         self._hash.tail = tail
         self._hashes.drop_digests(self.revision)
@@ -172,12 +192,14 @@ class Compaction:
         start = self._position
         runs: list[bytes] = []
         while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
+            yield from self._fetch_links(self._position)
             links, self._position = self._backend.page(_LINKS, self._position, self._end, self._rows_max)
             replaced: list[bytes] = []
             for place, (revision, link) in enumerate(links):
                 if not place % FETCHED_LINKS and self._backend.is_cold:
-                    self.unfetched = _records_of(links[place : place + FETCHED_LINKS])
-                if self.unfetched or self._budget.spend():
+                    ends = _records_of(links[place : place + FETCHED_LINKS])
+                    self._put_off(partial(fetch_records, ends, FETCHED_BYTES_MAX))
+                if self.unfetched is not None or self._budget.spend():
                     yield True
                 entry = split_link(link)[0]
                 if self._is_replaced(entry, revision):
@@ -190,7 +212,7 @@ class Compaction:
             yield from self._remove_replaced(batch)
             yield True
         while start is not None:
-            start = self._remove_links(start, self._position or self._end)
+            start = yield from self._remove_links(start, self._position or self._end)
             yield True
 
     def _is_replaced(self, entry: bytes, revision: bytes) -> bool:
@@ -240,9 +262,11 @@ class Compaction:
         """
         for place, record in enumerate(records):
             if not place % FETCHED_LINKS and self._backend.is_cold:
-                self.unfetched = records[place : place + FETCHED_LINKS]
+                self._put_off(
+                    partial(fetch_records, records[place : place + FETCHED_LINKS], FETCHED_BYTES_MAX)
+                )
             is_at_limit = place > 0 and not place % self._rows_max  # which may fall during a batch
-            if self.unfetched or is_at_limit or self._budget.spend():
+            if self.unfetched is not None or is_at_limit or self._budget.spend():
                 yield True
             needs_digests = self._hashes.has_digests(self.revision)
             # Skip the read if no digest is needed and the record cannot have been removed already.
@@ -253,14 +277,17 @@ class Compaction:
                     self._digests.append(record_digest(record, data))
                 self._remove(record)
 
-    def _remove_links(self, start: bytes, end: bytes) -> bytes | None:
+    def _remove_links(self, start: bytes, end: bytes) -> Generator[bool, None, bytes | None]:
         """Remove a page of links and their tombstones. Return where to continue, or None when done."""
+        yield from self._fetch_links(start)
         backend = self._backend
         links, position = backend.page(_LINKS, start, end, self._rows_max)
         kept_tombstones = encode_main(self.revision)
-        for revision, _ in links:
-            if self._budget.spend():
-                return revision
+        for place, (revision, _) in enumerate(links):
+            if not place % FETCHED_LINKS and backend.is_cold:
+                self._put_off(partial(_fetch_tombstones, links[place : place + FETCHED_LINKS]))
+            if self.unfetched is not None or self._budget.spend():
+                yield True
             backend.delete(_LINKS, revision)
             if revision < kept_tombstones:
                 record = revision + TOMBSTONE_MARK
@@ -279,7 +306,7 @@ class Compaction:
         stop = end  # the end of the current scan, which is a damaged record once that is known
         while start < end:
             try:
-                for rows in record_pages(self._backend, start, stop, self._rows_max):
+                for rows in self._record_pages(start, stop):
                     for record, data in rows:
                         if is_tombstone(record):
                             self._remove_tombstone(record, data)
@@ -297,7 +324,7 @@ class Compaction:
 
     def _find_survivor(self) -> Iterator[bool]:
         """Determine whether any record up to the compacted revision survives. The hash depends on this."""
-        for rows in record_pages(self._backend, b"", self._end, self._rows_max):
+        for rows in self._record_pages(b"", self._end):
             for record, data in rows:
                 self._hash.leaves_records = True
                 if data and not is_tombstone(record):  # a restore bumps the revision with an empty record
@@ -455,9 +482,9 @@ class Compactor:
         return self.is_pending
 
     @property
-    def unfetched(self) -> list[bytes]:
-        """The records that are worth fetching before the next step. There are none on a warm backend."""
-        return self._waiting[0].unfetched if self._waiting else []
+    def unfetched(self) -> Lookups | None:
+        """What is worth a fetch before the next step. It is None on a warm backend."""
+        return self._waiting[0].unfetched if self._waiting else None
 
     def hash_job(self, revision: int, rows_max: int) -> CompactionHashJob | None:
         """Return a job that computes the hash of the compaction at this revision, or None if unavailable."""
@@ -496,6 +523,15 @@ def compacted_revision(backend: Layers) -> int:
 def _records_of(links: list[tuple[bytes, bytes]]) -> list[bytes]:
     """Return the records at both ends of the links."""
     return [record for revision, link in links for record in (revision, replaced_record(split_link(link)[0]))]
+
+
+def _fetch_tombstones(links: list[Row], view: Reader) -> Iterator[None]:
+    """Read the tombstones that belong to links, and the index entries of their keys."""
+    for revision, _ in links:
+        data = view.get(_KEY, revision + TOMBSTONE_MARK)
+        if data is not None:
+            view.get(_INDEX, record_key(data))
+        yield None
 
 
 def _pack_sorted(records: list[bytes]) -> bytes:

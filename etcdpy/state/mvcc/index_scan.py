@@ -4,11 +4,14 @@ INDEX has one row per key, in key order. Each page is read from the current stor
 stays open between pages. If an entry is newer than the scan's revision, the scan follows its links back.
 """
 
+from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend import Backend, Bucket, Reader
 from etcdpy.storage.backend.budget import StepBudget
+from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
 
 _INDEX: Final = Bucket.INDEX.value
@@ -18,6 +21,8 @@ OPEN_END: Final = b"\x00"
 # A scan of unknown length starts with this many small pages, because a page is read in full even if the range
 # ends inside it.
 SMALL_PAGES: Final = 4
+# One fetch covers several small pages.
+FETCHED_ROWS_MIN: Final = 1024
 
 
 def range_bound(key: bytes, range_end: bytes) -> bytes | None:
@@ -37,6 +42,7 @@ class IndexScan:
     Attributes:
         position: the start of the next page, or None after the last page.
         rows: the number of rows that the last `read` visited, including tombstones and links.
+        fetched_rows: the number of rows from `position` on that need no fetch.
     """
 
     __slots__ = (
@@ -48,6 +54,7 @@ class IndexScan:
         "_page_rows",
         "_small_pages",
         "_with_keys",
+        "fetched_rows",
         "position",
         "rows",
     )
@@ -72,6 +79,7 @@ class IndexScan:
         self._entries: list[bytes] = []
         self.position: bytes | None = None if start == end else start
         self.rows = 0
+        self.fetched_rows = 0
 
     @property
     def is_between_pages(self) -> bool:
@@ -99,10 +107,19 @@ class IndexScan:
             self._keys, self._entries = keys, entries
         return self._follow_links(rows_max)
 
+    def take_lookups(self, rows_max: int) -> Lookups | None:
+        """Return what is worth a fetch before the next `read`, if anything. It then counts as fetched."""
+        size = min(self._page_rows, rows_max)
+        if self._entries or self.position is None or size <= self.fetched_rows:
+            return None
+        self.fetched_rows = max(size, FETCHED_ROWS_MIN)
+        return partial(_fetch_rows, self.position, self._end, self.fetched_rows, self._before)
+
     def _read_page(self, size: int) -> tuple[list[bytes], list[bytes]]:
         start, end = self.position, self._end
         if start is None:
             return [], []
+        self.fetched_rows -= size
         keys: list[bytes] = []
         # Reading only values is faster, except for short ranges, where the keys are needed to find the end.
         if self._with_keys or size <= PIECE_ROWS_MIN:
@@ -135,6 +152,20 @@ class IndexScan:
         del self._keys[:done]
         del self._entries[:done]
         return keys, entries
+
+
+def _fetch_rows(
+    start: bytes, end: bytes | None, rows_max: int, before: bytes, view: Reader
+) -> Iterator[None]:
+    for rows in view.pieces(_INDEX, start, end):
+        yield None
+        for _, entry in rows[:rows_max]:
+            if entry >= before:
+                follow_links(view, entry, before)
+                yield None
+        rows_max -= len(rows)
+        if rows_max <= 0:
+            return
 
 
 def _without_tombstones(keys: list[bytes], entries: list[bytes]) -> tuple[list[bytes], list[bytes]]:

@@ -207,6 +207,15 @@ def link(backend: Backend, revision: bytes, replaced: bytes, depth: int) -> None
     backend.put(_LINKS, revision, row)
 
 
+def read_for_write(rows: Rows, key: bytes, entry: bytes) -> None:
+    """Make the lookups in LINKS and ATTACHMENTS that replacing a key's entry may need."""
+    depth = depth_of(rows, entry) + 1
+    if not depth & 1:
+        _find_jump(rows, depth, entry)
+    if len(entry) >= LEASED_BYTES:
+        rows.get(_ATTACHMENTS, entry[LIVE_BYTES:LEASED_BYTES] + key)
+
+
 def replaced_record(row: bytes) -> bytes:
     """Given a LINKS row, return the replaced record's key in the KEY bucket."""
     is_tombstone = len(row) == TOMBSTONE_BYTES or len(row) == TOMBSTONE_BYTES + REVISION_BYTES

@@ -13,6 +13,7 @@ from etcdpy.state.mvcc.index_scan import IndexScan
 from etcdpy.state.mvcc.key_counts import KeyCounts
 from etcdpy.state.mvcc.records import is_tombstone, main_of
 from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
@@ -78,6 +79,10 @@ class RangeCount:
         if scan.at_end:
             self._scans.pop()
         return scan.rows
+
+    def take_lookups(self, rows_max: int) -> Lookups | None:
+        """Like `IndexScan.take_lookups`. The records that a count reads are recent, and need no fetch."""
+        return self._scans[-1].take_lookups(rows_max) if self._record_position is None else None
 
     def _check_records(self, position: bytes, rows_max: int) -> int:
         records, self._record_position = self._backend.page(

@@ -12,6 +12,7 @@ the key, the limit is applied in key order before the ascending sort: limit + 1 
 the last is dropped. Second, `count` is the number of keys in the range, regardless of filters and limit.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
@@ -30,6 +31,9 @@ from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
 from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
 from etcdpy.storage.backend import READ_ERRORS
+from etcdpy.storage.backend.fetching import Lookups, Queue
+from etcdpy.storage.backend.lookups import fetch_records
+from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -83,8 +87,7 @@ class RangeReader:
         has_more: whether the limit omitted any keys. Valid once `at_end`.
         rows: the number of rows that the last step visited.
         rows_max: the maximum number of rows per step.
-        may_put_off: whether `read` returns an empty chunk before each chunk that is worth a `fetch`.
-        is_put_off: whether the last chunk was such an empty one.
+        may_put_off: whether `read` returns an empty chunk before it reads what is worth a `fetch`.
     """
 
     def __init__(self, store: "Store", values: Values, request: RangeRequest, revision: int) -> None:
@@ -111,10 +114,9 @@ class RangeReader:
         self._is_selected = False
         self._is_counted = False
         self._cached_bytes = 0
-        self.may_put_off = self.is_put_off = False
-        # The records and the size limit of the chunk that was put off, until they are fetched.
-        self._unfetched: list[bytes] | None = None
-        self._unfetched_bytes = 0
+        self.may_put_off = False
+        self._unfetched: Lookups | None = None
+        self._is_chunk_fetched = False
         self.count = 0
         self.has_more = False
         self.rows = 0
@@ -138,6 +140,11 @@ class RangeReader:
     def at_end(self) -> bool:
         """Whether all chunks have been read."""
         return self._is_selected and not self._entries
+
+    @property
+    def is_put_off(self) -> bool:
+        """Whether the last `read` has put something off, for which `fetch` has not been called."""
+        return self._unfetched is not None
 
     @property
     def names_revision(self) -> bool:
@@ -187,11 +194,9 @@ class RangeReader:
         return kvs
 
     def fetch(self, done: "Callable[[], None]") -> bool:
-        """Start loading the chunk that `read` has put off, if any. Return whether `done` will follow."""
-        records, self._unfetched = self._unfetched, None
-        if records is not None:
-            self._store.backend.fetch(records, self._unfetched_bytes, done)
-        return records is not None
+        """Start loading what `read` has put off, if anything. Return whether `done` will follow."""
+        lookups, self._unfetched = self._unfetched, None
+        return lookups is not None and self._store.backend.fetch(Queue.SCANS, lookups, done)
 
     def read_metas(self, keys_max: int = 0) -> list[tuple[bytes, KeyMeta]]:
         """Like `read` for a `keys_only` request, but return (key, metadata) pairs, which is cheaper."""
@@ -278,13 +283,21 @@ class RangeReader:
 
     def _puts_off(self, entries: list[bytes], bytes_max: int) -> bool:
         """Return whether to delay this chunk, so that it can be fetched. No chunk is delayed twice."""
-        if self.is_put_off:
-            self.is_put_off, self._unfetched = False, None
+        if self._is_chunk_fetched:
+            self._is_chunk_fetched = False
         elif self.may_put_off and self._store.backend.is_cold:
             records = self._values.uncached_records(entries)
             if len(records) > _DIRECT_RECORDS_MAX:
-                self.is_put_off, self._unfetched, self._unfetched_bytes = True, records, bytes_max
-        return self.is_put_off
+                self._is_chunk_fetched, self._unfetched = True, partial(fetch_records, records, bytes_max)
+        return self._is_chunk_fetched
+
+    def _puts_off_index(self, rows_max: int) -> bool:
+        """Return whether to delay the next `_advance`, so that its rows of the index can be fetched."""
+        if self._scan is not None:
+            self._unfetched = self._scan.take_lookups(rows_max)
+        elif self._counter is not None:
+            self._unfetched = self._counter.take_lookups(rows_max)
+        return self._unfetched is not None
 
     def _select_key(self, count_only: bool) -> None:
         """Fast path for a single-key request, which needs no scan, sort or filter."""
@@ -299,8 +312,11 @@ class RangeReader:
         """Run one step of index work. Return the next chunk's entries, or [] if it is not ready yet."""
         if self._hold.is_broken:
             raise Compacted(f"a read at revision {self._hold.revision} has taken too long")
-        self.rows = 0
+        self.rows, self._unfetched = 0, None
+        is_cold = self.may_put_off and self._store.backend.is_cold
         while not self._is_selected and len(self._entries) <= keys_max and self.rows < self.rows_max:
+            if is_cold and self._puts_off_index(self.rows_max - self.rows):
+                break
             self._advance(self.rows_max - self.rows)
         return self._entries[:keys_max] if self._is_selected or len(self._entries) > keys_max else []
 
@@ -333,6 +349,8 @@ class RangeReader:
         self._scan = IndexScan(
             self._store.backend, self._before, self._start, self._end, self._keys_only, first_rows
         )
+        # The first page is fetched with the request (see `KeyLookups.add_read`).
+        self._scan.fetched_rows = min(first_rows or PIECE_ROWS_MIN, self.rows_max)
 
     def _scan_page(self, scan: IndexScan, rows_max: int) -> None:
         limit = self._scan_limit

@@ -9,7 +9,8 @@ what holds at every moment of a compaction (see `compaction`).
 """
 
 from collections.abc import Callable, Generator, Iterator
-from typing import Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.compaction import compacted_revision
 from etcdpy.state.mvcc.errors import CorruptStore, Finding
@@ -32,7 +33,11 @@ from etcdpy.storage.backend.checksums import record_sum
 from etcdpy.storage.backend.errors import READ_ERRORS
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK
+from etcdpy.storage.backend.lookups import read_page
 from etcdpy.storage.backend.reader import AFTER
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.fetching import Lookups
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
@@ -54,6 +59,7 @@ class CrossCheck:
 
     Attributes:
         rows: the number of rows checked so far.
+        unfetched: what the next step will read.
     """
 
     def __init__(self, backend: Layers, explain: Explain, rows_max: int, *, adds_sums: bool = False) -> None:
@@ -62,6 +68,7 @@ class CrossCheck:
         self._rows_max = rows_max
         self._adds_sums = adds_sums
         self.rows = 0
+        self.unfetched: Lookups | None = None
         self._end = b""  # the first revision that is newer than the pass
         self._compacted = 0
         self._has_bad_page = False
@@ -98,11 +105,14 @@ class CrossCheck:
     # Scans.
 
     def _scan(self, bucket: int, check: Callable[[bytes, bytes], None]) -> Iterator[None]:
-        """Call `check` with each row of a bucket. Yield after each step."""
+        """Call `check` with each row of a bucket. Yield before each step, and at the end."""
         position: bytes | None = b""
         size, failures = min(FIRST_PAGE_ROWS, self._rows_max), 0
         while position is not None and (bucket == _INDEX or position < self._end):
             start = position
+            self.unfetched = partial(_fetch_step, bucket, start, size)
+            yield None
+            self.unfetched = None
             self._budget = StepBudget(4 * self._rows_max, PAGE_BYTES)
             try:
                 self._compacted = compacted_revision(self._backend)
@@ -117,7 +127,7 @@ class CrossCheck:
                 failures += 1
             if position is not None and position <= start:
                 position = None  # the rows are out of order, which has been reported
-            yield None
+        yield None
 
     def _page(self, bucket: int, start: bytes, size: int) -> tuple[list[Row], bytes | None]:
         """Like `Layers.page`, but report damaged records and return the others."""
@@ -255,6 +265,30 @@ class CrossCheck:
     def _report(self, error: Exception, key: bytes | None = None) -> None:
         self._has_bad_page |= not isinstance(error, (BackendCorrupt, CorruptStore))
         self._found.append(_finding(self._explain, error, key))
+
+
+def _fetch_step(bucket: int, start: bytes, rows_max: int, view: Reader) -> Iterator[None]:
+    """Read a page of a bucket, and what `CrossCheck` compares its rows with."""
+    bytes_left = PAGE_BYTES
+    for key, value in read_page(view, bucket, start, rows_max):
+        records: list[bytes] = []
+        if bucket == _KEY:
+            newest = view.get(_INDEX, record_key(value))
+            if newest is not None:
+                follow_links(view, newest, key[:REVISION_BYTES] + b"\xff")
+        elif bucket == _INDEX:
+            records = [replaced_record(value)]
+        elif bucket == _LINKS:
+            entry, jump = split_link(value)
+            records = [key, key + TOMBSTONE_MARK, replaced_record(entry)]
+            records += [jump, jump + TOMBSTONE_MARK] if jump else []
+        else:
+            records = [key]
+        for record in records:
+            bytes_left -= len(view.get(_KEY, record) or b"")
+        yield None
+        if bytes_left <= 0:
+            return
 
 
 def check_small_buckets(view: Reader, explain: Explain, rows_max: int) -> Steps:

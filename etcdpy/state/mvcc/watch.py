@@ -134,6 +134,11 @@ class WatchHub:
         return self._watchers.synced.size + sum(map(len, self._watchers.waiting.values()))
 
     @property
+    def has_previous_watchers(self) -> bool:
+        """Whether publishing a revision may read the values that it has replaced."""
+        return self._watchers.synced.with_previous > 0
+
+    @property
     def slow_watchers(self) -> int:
         """The number of lagging watchers, which are those in the unsynced and victim states."""
         return len(self._watchers.arrivals) + sum(map(len, self._watchers.victims.values()))

@@ -35,7 +35,12 @@ class WatcherGroup:
 
 
 class WatcherIndex:
-    """Watcher groups, indexed by the keys that they watch. `size` is the number of watchers."""
+    """Watcher groups, indexed by the keys that they watch.
+
+    Attributes:
+        size: the number of watchers.
+        with_previous: the number of those that receive previous values.
+    """
 
     def __init__(self) -> None:
         self._by_key: dict[bytes, list[WatcherGroup]] = {}
@@ -43,6 +48,7 @@ class WatcherIndex:
         self._by_group_key: dict[tuple[bytes, bytes, bool, int], WatcherGroup] = {}
         self._empty: dict[tuple[bytes, bytes, bool, int], None] = {}
         self.size = 0
+        self.with_previous = 0
 
     def groups(self) -> list[WatcherGroup]:
         """Return all groups, in order of arrival."""
@@ -64,12 +70,14 @@ class WatcherIndex:
         assert watcher not in group.watchers, f"watcher {watcher.watch_id} is in the index already"
         group.watchers[watcher] = None
         self.size += 1
+        self.with_previous += int(watcher.prev_kv)
 
     def remove(self, watcher: Watcher) -> None:
         """Remove a watcher that is in the index."""
         group = self._by_group_key[watcher.group_key]
         del group.watchers[watcher]
         self.size -= 1
+        self.with_previous -= int(watcher.prev_kv)
         if not group.watchers:
             self._empty[watcher.group_key] = None
 

@@ -37,6 +37,7 @@ Read `layers` first, then `backend`.
     defragment      copying into a dense file while writes continue
     deletion        freeing a large file without stalling the disk
     budget          the rows, bytes and disk wait after which a step ends
+    fetching        reading pages in other threads before they are needed; `lookups` has common reads
     residency       keeping the file in the page cache, and `--memory-mlock`
 """
 

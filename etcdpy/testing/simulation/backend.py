@@ -7,8 +7,9 @@ atomically, together with the consistent index.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 from zlib import crc32
 
 from etcdpy.storage.backend import BackendClosed, BackendCorrupt, BackendError, Bucket, DamagedRecord
@@ -18,13 +19,17 @@ from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.testing.simulation.database import Database, Tables, View
 
 if TYPE_CHECKING:
+    import random
     from collections.abc import Callable
 
+    from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.committer import Done
+    from etcdpy.storage.backend.fetching import Lookups, Queue
     from etcdpy.testing.simulation.database import Change
 
     # A backend's state: the rows of each bucket, their sorted keys, the unflushed changes, and the digest.
     _View = tuple[list[dict[bytes, bytes]], list[list[bytes]], list[Change], int]
+    CallLater = Callable[[float, Callable[[], None]], object]
 
 # Buckets whose rows depend only on the applied entries. The rows of META, INDEX, LINKS, COUNTS and SUMS also
 # depend on the progress of this member's compaction.
@@ -40,6 +45,10 @@ _REPLICATED = frozenset(Bucket) - {
 # Buckets whose deletions count towards the digest, because they come from log entries, not compaction.
 _REMOVALS_COUNT = _REPLICATED - {Bucket.KEY}
 FLUSH_INTERVAL_S = 0.1
+# A fetch takes up to this long, so that later ones often overtake it.
+FETCH_S_MAX = 0.01
+# This share of the fetches is not started, and as many again end early and take ten times as long.
+FAILED_FETCH_SHARE = 0.03
 _KEY = Bucket.KEY.value
 _SUMS = Bucket.SUMS.value
 
@@ -87,6 +96,8 @@ class MemoryBackend(Tables):
         self.digest = database.digest
         self._defragmentations = 0
         self._hidden: _View | None = None
+        self._cold_disk: tuple[random.Random, CallLater] | None = None
+        self._fetched_view: View | None = None  # shared by the fetches, because a view is a copy
 
     # Writes.
 
@@ -120,7 +131,7 @@ class MemoryBackend(Tables):
 
     def damage(self, bucket: int, key: bytes, value: bytes | None) -> None:
         """Change a flushed row, or remove it if `value` is None, as a failing disk would."""
-        database = self._database
+        database, self._fetched_view = self._database, None
         original = database.originals[bucket, key] = database.buckets[bucket][key]
         views = [(self._buckets, self._ordered), *([self._hidden[:2]] if self._hidden else [])]
         for buckets, ordered in [*views, (database.buckets, None)]:
@@ -151,11 +162,41 @@ class MemoryBackend(Tables):
         assert not self._hidden[2], "something was written beside the staged changes"
         self._hidden = None
 
-    # Batches.
+    # Fetches.
 
-    def fetch(self, _records: list[bytes], _bytes_max: int, done: Callable[[], None]) -> None:
-        """Call `done` at once, because all records are in memory."""
-        done()
+    def make_cold(self, rng: random.Random, call_later: CallLater) -> None:
+        """Behave like a file that is larger than memory, so that work waits for fetches."""
+        self.is_cold, self._cold_disk = True, (rng, call_later)
+
+    def fetch(self, _queue: Queue, lookups: Lookups, done: Callable[[], None]) -> bool:
+        """Make the lookups after a random delay, and then call `done`. Return whether that will happen."""
+        if self._cold_disk is None or isinstance(self.failure, BackendClosed):
+            return False
+        rng, call_later = self._cold_disk
+        if rng.random() < FAILED_FETCH_SHARE:
+            return False
+        ends_early = rng.random() < FAILED_FETCH_SHARE
+        lookups_max = rng.randrange(4) if ends_early else None
+
+        def run() -> None:
+            self._look_up(lookups, lookups_max)
+            done()
+
+        call_later(FETCH_S_MAX * rng.random() * (10 if ends_early else 1), run)
+        return True
+
+    def _look_up(self, lookups: Lookups, lookups_max: int | None) -> None:
+        if self._fetched_view is None:
+            self._fetched_view = self.view()
+        try:
+            for _ in islice(lookups(cast("Reader", self._fetched_view)), lookups_max):
+                pass
+        except Exception:
+            # A real fetch hides every error. Without damage, that would be a bug in its lookups.
+            if not self._database.was_damaged:
+                raise
+
+    # Batches.
 
     def explain(self, error: Exception) -> BackendError | None:
         return error if isinstance(error, BackendCorrupt) else None
@@ -262,6 +303,7 @@ class MemoryBackend(Tables):
             database.index, database.term, database.digest = index, term, digest
             self._flushed_index = index
             self.flushed_batches += 1
+            self._fetched_view = None
 
     def view(self) -> View:
         """Return a copy of everything that has been flushed."""

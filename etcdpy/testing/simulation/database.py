@@ -14,6 +14,8 @@ from etcdpy.storage.backend.tally import record_bytes
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from etcdpy.storage.backend.budget import StepBudget
+
     Row = tuple[bytes, bytes]
     Change = tuple[int, bytes, bytes | None]
 
@@ -177,6 +179,9 @@ class View(Tables):
 
     def close(self) -> None:
         """Do nothing, because a view holds no transaction."""
+
+    def sized_page(self, bucket: int, start: bytes, end: bytes, budget: StepBudget) -> list[Row]:
+        return self.page(bucket, start, end, budget.rows_left)[0]
 
     def check_records(self) -> None:
         """Read all records, as a snapshot or a defragmentation does. Raises DamagedRecord."""

@@ -82,13 +82,15 @@ async def small_port(tmp_path, **bounds):
 def _disk(request, monkeypatch):
     """With a slow disk, the chunks of a list are small. With a cold one, each waits for a fetch."""
 
-    def fetch(_backend, _records, _bytes_max, done):
+    def fetch(_backend, _queue, _lookups, done):
         asyncio.get_running_loop().call_soon(done)
+        return True
 
     if request.param == "slow":
         request.getfixturevalue("slow_disk")
     if request.param == "cold":
-        monkeypatch.setattr(Backend, "is_cold", True)
+        always = property(lambda _: True, lambda _, _value: None)
+        monkeypatch.setattr(Backend, "is_cold", always, raising=False)
         monkeypatch.setattr(Backend, "fetch", fetch)
         monkeypatch.setattr(Values, "uncached_records", lambda _, entries: entries)
 

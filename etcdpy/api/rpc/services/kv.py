@@ -16,6 +16,7 @@ from etcdpy.api.rpc.services.range_call import RangeCall, is_small, run_read
 from etcdpy.api.rpc.services.range_compare_txn import RangeCompareTxn
 from etcdpy.api.rpc.services.range_stream import RangeStream
 from etcdpy.api.rpc.services.read_sizes import estimate_range, estimate_response, estimate_txn, wait_to_read
+from etcdpy.api.rpc.services.request_fetch import fetch_first
 from etcdpy.proto.rpc_pb2 import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -31,8 +32,9 @@ from etcdpy.proto.wire.fast_requests import (
     fast_decode_txn,
     single_key,
 )
-from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete, convert_put, ranges_read
+from etcdpy.proto.wire.kv_requests import DecodedRange, MessageTxn, convert_delete, convert_put, ranges_read
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
+from etcdpy.server.apply.lookups import lookups_of
 from etcdpy.server.apply.request_checks import (
     check_delete,
     check_put,
@@ -137,12 +139,18 @@ class KV(Service):
         read = partial(self._start_stream, call, request)
         self._run_read(call, read, is_serializable=request.serializable)
 
-    def _start_stream(self, call: Call, request: RangeRequest, size: int | None = None) -> None:
+    def _start_stream(
+        self, call: Call, request: RangeRequest, size: int | None = None, is_fetched: bool = False
+    ) -> None:
         """Start a RangeStream, or queue it. `size` is its estimated size if it has waited for admission."""
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, request.key, request.range_end)
         if self._member.is_damaged:
             self._member.guard.check_keys([(request.key, request.range_end)], request.revision)
+        if self._member.state.backend.is_cold and size is None and not is_fetched:
+            keys = DecodedRange(request.key, request.range_end, request)
+            if self._starts_fetch(call, keys, partial(self._start_stream, call, request, None, True)):
+                return
         if size is not None or call.client.admits(Need.READ, READ_BYTES):
             RangeStream(self._member, self.header, call, request, size or 0)
         else:
@@ -155,7 +163,8 @@ class KV(Service):
         decoded = fast_decode_txn(data)
         if decoded is not None and member.config.max_txn_ops >= COMPARES_MAX:
             self._check_space(decoded)
-            if member.is_damaged or decoded.compares_values or self._compares_bad_entry(decoded):
+            may_read = member.is_damaged or decoded.compares_values or member.state.backend.is_cold
+            if may_read or self._compares_bad_entry(decoded):
                 self._propose_reading(call, "txn", decoded, data)
             else:
                 self.propose_canonical(call, "txn", data)
@@ -182,23 +191,37 @@ class KV(Service):
         return False
 
     def _propose_reading(
-        self, call: Call, kind: str, request: Operation, data: bytes, done: Done | None = None
+        self,
+        call: Call,
+        kind: str,
+        request: Operation,
+        data: bytes,
+        done: Done | None = None,
+        is_fetched: bool = False,
     ) -> None:
         """Propose a write. The last copy first checks that it can read what the write needs."""
         member = self._member
         if self.refuses_write(call):
             return
-        if member.guard.checks_writes:
-            propose = partial(run_read, call, partial(self.propose_canonical, call, kind, data, done))
-            member.guard.check_request(request, partial(may_write, member, call, request), propose)
-        else:
+        if not member.guard.checks_writes:
             self.propose_canonical(call, kind, data, done)
+            return
+        if member.state.backend.is_cold and not is_fetched and may_write(member, call, request):
+            again = partial(self._propose_reading, call, kind, request, data, done, True)
+            cost = call.client.start_write(len(data))  # the request stays in memory while it waits
+            if fetch_first(member, call, lookups_of(request), partial(_continue_write, call, cost, again)):
+                return
+            call.client.end_write(cost)
+        propose = partial(run_read, call, partial(self.propose_canonical, call, kind, data, done))
+        member.guard.check_request(request, partial(may_write, member, call, request), propose)
 
     def _check_space(self, request: SizedRequest) -> None:
         if not self._member.has_space(request):
             raise NoSpace
 
-    def _read_txn(self, call: Call, request: MessageTxn, size: int | None = None) -> None:
+    def _read_txn(
+        self, call: Call, request: MessageTxn, size: int | None = None, is_fetched: bool = False
+    ) -> None:
         """Run a read-only Txn and record its duration, or queue it. `size` is as in `_start_stream`."""
         member, client = self._member, call.client
         started = member.clock()
@@ -216,6 +239,11 @@ class KV(Service):
             if member.is_damaged:
                 values, others, _ = ranges_read(request)
                 member.guard.check_keys(values + others)
+            needs_fetch = store.backend.is_cold and size is None and not is_fetched
+            if needs_fetch and self._starts_fetch(
+                call, request, partial(self._read_txn, call, request, None, True)
+            ):
+                return
             if not any(compare.range_end for compare in request.compares()):
                 response = read_txn(store, request)
             elif is_admitted:
@@ -252,6 +280,16 @@ class KV(Service):
             step()
         else:
             self._member.confirm_read(partial(run_read, call, step))
+
+    def _starts_fetch(self, call: Call, request: Operation, read: Callable[[], None]) -> bool:
+        """Fetch the pages of a read that is permitted and confirmed. Return whether `read` follows."""
+        then = partial(self._run_read, call, read, is_serializable=True)
+        return fetch_first(self._member, call, lookups_of(request), then)
+
+
+def _continue_write(call: Call, cost: int, propose: Callable[[], None]) -> None:
+    call.client.end_write(cost)
+    run_read(call, propose)
 
 
 def _may_pass(call: Call, response: TxnResponse | LargeTxnResponse) -> bool:

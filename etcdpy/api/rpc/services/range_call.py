@@ -10,6 +10,8 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read
 from etcdpy.api.rpc.services.long_range import LongRange
 from etcdpy.api.rpc.services.read_sizes import estimate_range, shorten_first_step, wait_to_read
+from etcdpy.api.rpc.services.request_fetch import fetch_first
+from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import (
     LIST_BYTES_MIN,
@@ -19,6 +21,7 @@ from etcdpy.proto.wire.responses import (
     encode_single,
 )
 from etcdpy.server.apply.large_txn_response import OpenRange
+from etcdpy.server.apply.lookups import lookups_of
 from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order
 from etcdpy.state.mvcc.values import STEP_BYTES
@@ -40,7 +43,8 @@ class RangeCall:
 
     If `request` is None, the current value of `key` is read. The size of a response is not known in advance,
     so if backpressure does not allow a large read, we read only a small amount at first. If that does not
-    complete the response, the RPC waits for admission by its estimated size, and starts over.
+    complete the response, the RPC waits for admission by its estimated size, and starts over. It also starts
+    over after a fetch, if the file is larger than memory.
     """
 
     __slots__ = (
@@ -50,6 +54,7 @@ class RangeCall:
         "_call",
         "_clock",
         "_is_admitted",
+        "_is_fetched",
         "_key",
         "_member",
         "_request",
@@ -65,7 +70,7 @@ class RangeCall:
         self._call = call
         self._key = key
         self._request = request
-        self._is_admitted = False
+        self._is_admitted = self._is_fetched = False
         self._size = 0  # the size with which the RPC has last waited
         self._admitted_bytes = 0  # the memory for which it has waited, if its response was complete
         self._clock: Callable[[], float] = member.clock
@@ -106,6 +111,8 @@ class RangeCall:
             check_read(self._member, call, self._key)
         if not state.damage.is_healthy:
             self._member.guard.check_keys([(self._key, b"")])
+        if state.backend.is_cold and self._starts_fetch(self.run):
+            return
         store = state.store
         header = self._service.header(store.revision)
         kv = store.get(self._key)
@@ -131,7 +138,8 @@ class RangeCall:
         cache_key = _range_cache_key(request)
         cached = None if cache_key is None else store.range_cache.get(cache_key)
         if cached is None:
-            self._start_range(request, cache_key)
+            if not (store.backend.is_cold and self._starts_fetch(self._run_in_turn)):
+                self._start_range(request, cache_key)
         elif isinstance(cached, EncodedList):
             self._send_shared(store.revision, cached)
         elif self._is_admitted or self._call.client.admits(Need.READ, READ_BYTES):
@@ -141,6 +149,17 @@ class RangeCall:
         else:
             self._size = estimate_range(store, request)
             wait_to_read(self._call, self._size, self._resume)
+
+    def _starts_fetch(self, then: Callable[[], None]) -> bool:
+        """Fetch the pages of the first step, unless that has been done. Return whether `then` follows."""
+        if self._is_fetched:
+            return False
+        self._is_fetched = True
+        read = DecodedRange(self._key, b"", self._request)
+        return fetch_first(self._member, self._call, lookups_of(read), then)
+
+    def _run_in_turn(self) -> None:
+        self._member.work.run(self.run, self._call.client)
 
     def _follow(self, request: RangeRequest, revision: int, encoded: EncodedList | None) -> None:
         """Respond with the result of an identical request, or read the range if `encoded` is None."""
