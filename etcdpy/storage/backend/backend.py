@@ -14,6 +14,7 @@ stays frozen, reads continue, and `retry_flush` writes it later.
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from time import perf_counter
 from typing import Final, Self
@@ -36,12 +37,13 @@ from etcdpy.storage.backend.errors import (
     explained,
     translate,
 )
-from etcdpy.storage.backend.fetching import Fetcher
+from etcdpy.storage.backend.fetching import Fetcher, Lookups, Queue
 from etcdpy.storage.backend.file_check import BadPages, PageFile
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
 from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushQueue, FlushSchedule
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import Row
+from etcdpy.storage.backend.lookups import fetch_free_list, fetch_table_part
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.structure import FREE_TREE, TableCheck, check_free_pages
@@ -96,6 +98,8 @@ class Backend(Layers):
         self.flushed_batches = 0
         """Number of batches flushed so far."""
         self._observer: Callable[[Database], None] | None = None
+        self.is_cold = False
+        """Whether rows probably come from the disk, so that they should be fetched first."""
         self._read_sizes()
         try:
             self.consistent_index = self._stored_number(CONSISTENT_INDEX)
@@ -491,18 +495,16 @@ class Backend(Layers):
         """
         return self.database.view()
 
-    @property
-    def is_cold(self) -> bool:
-        """Whether records probably come from the disk, so that many of them should be fetched first."""
-        return self.database.is_cold and self._fetcher is not None
+    def fetch(self, queue: Queue, lookups: Lookups, done: Callable[[], None]) -> bool:
+        """Load pages into the page cache. Return whether `done` follows (see `Fetcher.submit`)."""
+        return self._fetcher is not None and self._fetcher.submit(queue, self.database, lookups, done)
 
-    def fetch(self, records: list[bytes], bytes_max: int, done: Callable[[], None]) -> None:
-        """Load records of a cold backend into the page cache, then call `done` (see `Fetcher`)."""
-        assert self._fetcher is not None, "a backend without threads is never cold"
-        self._fetcher.submit(self.database, records, bytes_max, done)
+    def check_free_pages(self) -> Iterator[Lookups | None]:
+        """Check LMDB's meta pages and free list in steps, with a view open. Raises BackendCorrupt.
 
-    def check_free_pages(self) -> Iterator[None]:
-        """Check LMDB's meta pages and free list in steps, with a view open. Raises BackendCorrupt."""
+        The first item is what the steps will read.
+        """
+        yield partial(fetch_free_list, self.database)
         with self.view() as view:
             try:
                 self.path.stat()  # a deleted file stays readable, but only until the member stops
@@ -511,11 +513,15 @@ class Backend(Layers):
             except (BadPages, OSError) as error:
                 raise damaged(self.path, str(error)) from error
 
-    def check_table_pages(self) -> Iterator[None]:
-        """Check the pages of all tables in steps, with no view open between them. Raises BackendCorrupt."""
+    def check_table_pages(self) -> Iterator[Lookups]:
+        """Check the pages of all tables in steps, with no view open between them. Raises BackendCorrupt.
+
+        Each item is what the next step will read.
+        """
         for name in (*TABLE_NAMES, FREE_TREE):
             start: bytes | None = b""
             while start is not None:
+                yield partial(fetch_table_part, self.database, name, start, CHECKED_LEAVES)
                 try:
                     with (
                         self.view() as view,
@@ -526,12 +532,12 @@ class Backend(Layers):
                     raise damaged(self.path, str(error)) from error
                 except OSError:  # not damage, but a lack of memory, for example
                     return
-                yield None
 
     def observe_file(self, observer: Callable[[Database], None]) -> None:
         """Call `observer` with the current file now, and again after each flush and defragmentation."""
         self._observer = observer
         observer(self.database)
+        self.is_cold = self.database.is_cold
 
     def _renew_reader(self) -> None:
         """Start a new read transaction on the latest state of the file, and update the sizes."""
@@ -540,7 +546,7 @@ class Backend(Layers):
         self._read = self._reader.read
         self._read_sizes()
         if self._observer is not None:
-            self._observer(self.database)
+            self.observe_file(self._observer)
 
     def _read_sizes(self) -> None:
         self.size_bytes = self.database.size_bytes
