@@ -108,6 +108,7 @@ class World:
         on_start: called with each new process before it runs.
         has_divergence: one member may go wrong without noticing (see `divergence`).
         ever_damaged: the members whose database has been hit by a fault.
+        is_cold: the databases are larger than memory, so entries and background work wait for fetches.
         is_healed: the run is ending. No more faults occur, and clients and operators make no more changes.
     """
 
@@ -126,6 +127,7 @@ class World:
     has_divergence: bool = False
     ever_damaged: set[int] = field(default_factory=set)
     is_healed: bool = False
+    is_cold: bool = False
 
     @property
     def events(self) -> Counter[str]:
@@ -305,6 +307,8 @@ class SimDatabases:
             process.world.store_checker.record,
             digests_records=not process.world.has_divergence,
         )
+        if process.world.is_cold:
+            backend.make_cold(process.world.rng, process.platform.loop.call_later)
         process.covered_index = backend.consistent_index
         return cast("Backend", backend)
 
