@@ -51,6 +51,8 @@ BACKUP_SEEDS = 11
 DAMAGE_SEEDS, FIRST_DAMAGE_SEED = 13, 9
 # In the last three of every 17 seeds one member goes wrong. In a third of these runs, another one is down.
 DIVERGENCE_SEEDS, FIRST_DIVERGENCE_SEED = 17, 14
+# In the last two of every 7 seeds, the databases are larger than memory.
+COLD_SEEDS, FIRST_COLD_SEED = 7, 5
 
 
 class Failed(Exception):
@@ -91,6 +93,7 @@ class Simulator:
             [cluster.local.id for cluster in clusters], founding_entries(clusters[0])
         )
         self.world = World(self.clock, rng, self.network, self.raft_checker, StoreChecker(), self._note)
+        self.world.is_cold = seed % COLD_SEEDS >= FIRST_COLD_SEED
         self._conditions = conditions = Conditions(self.world, seed)
         has_divergence = has_divergence or (
             seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not has_backup and not has_damage
