@@ -122,6 +122,8 @@ class CommittedEntries:
             self._job.wake()
 
     def _step(self) -> bool:
+        if self._member.is_stopped:  # a fetch may end after the database was closed
+            return False
         lessor = self._member.state.lessor
         if lessor.is_loading:  # after a snapshot
             lessor.load_some()

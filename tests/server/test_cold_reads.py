@@ -316,21 +316,25 @@ def test_the_event_loop_finds_the_damage_that_a_fetch_has_met(tmp_path, monkeypa
     asyncio.run(scenario())
 
 
-def test_a_stop_keeps_the_entries_that_wait_for_a_fetch(tmp_path, monkeypatch):
+@pytest.mark.parametrize("waiter", [Queue.ENTRIES, Queue.SCANS], ids=["entry", "compaction"])
+def test_work_that_waits_for_a_fetch_continues_only_after_a_restart(tmp_path, monkeypatch, waiter):
     async def scenario():
-        async with cold_member(tmp_path, monkeypatch) as (server, _):
-            backend, waiting = server.member.state.backend, server._runtime.raft_loop.committed.waiting
-            callbacks = []
-            backend.fetch = lambda _queue, _lookups, done: not callbacks.append(done)
-            server.member.propose_internal("put", pb.PutRequest(key=b"key"), lambda _: None)
-            await wait_until(lambda: any(b"key" in entry.data for entry in waiting))
-        del backend.fetch
-        errors = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+        callbacks, errors = [], []
+        async with cold_member(tmp_path, monkeypatch) as (server, client):
+            member = server.member
+            await client.put("key", "old")
+            member.state.backend.fetch = lambda queue, _, done: queue is waiter and not callbacks.append(done)
+            member.propose_internal("put", pb.PutRequest(key=b"key", value=b"new"), lambda _: None)
+            member.propose_internal("compaction", REQUESTS["compaction"][0], lambda _: None)
+            index = member.applied_index + 2
+            await wait_until(lambda: callbacks and member.node.commit >= index)
+        member.scheduler.guard, member.report_damage = lambda step: step(), errors.append
         for done in callbacks:
             done()
-        async with running(tmp_path) as (_, client):
-            assert (await client.get("key")).kvs[0].version == 1
-        assert not errors
+        await wait_until(lambda: not any(work.size for work in member.scheduler.kinds))
+        assert not errors, "the closed database was read"
+        async with running(tmp_path) as (server, client):
+            assert [(kv.value, kv.version) for kv in (await client.get("key")).kvs] == [(b"new", 2)]
+            await wait_until(lambda: server.member.state.store.compactor.finished_revision > 0)
 
     asyncio.run(scenario())

@@ -102,6 +102,8 @@ class Compactions:
 
     def _step(self) -> bool:
         member = self._member
+        if member.is_stopped:  # a fetch or a pause may end after the database was closed
+            return False
         config, state, began = member.config, member.state, member.clock()
         if self._started_at is None:
             self._started_at, self._started_revision = began, state.store.compactor.revision

@@ -262,9 +262,8 @@ class Compaction:
         """
         for place, record in enumerate(records):
             if not place % FETCHED_LINKS and self._backend.is_cold:
-                self._put_off(
-                    partial(fetch_records, records[place : place + FETCHED_LINKS], FETCHED_BYTES_MAX)
-                )
+                removed = records[place : place + FETCHED_LINKS]
+                self._put_off(partial(fetch_records, removed, FETCHED_BYTES_MAX))
             is_at_limit = place > 0 and not place % self._rows_max  # which may fall during a batch
             if self.unfetched is not None or is_at_limit or self._budget.spend():
                 yield True

@@ -13,6 +13,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.residency import Residency
 from tests.support.waiting import eventually
 
@@ -90,7 +91,7 @@ def test_read_ahead_is_on_only_in_scans_of_a_file_that_has_outgrown_the_cache(tm
     eventually(scan_reads_ahead)
     assert flagged_bytes(path, "rr")
     with backend.view() as view, pytest.raises(ValueError, match="damaged"):
-        view._scan(map(int, ["damaged"]), 10, 1000, None)
+        view._scan(map(int, ["damaged"]), StepBudget())
     assert flagged_bytes(path, "rr")
     backend.close()
 

@@ -163,8 +163,8 @@ class KV(Service):
         decoded = fast_decode_txn(data)
         if decoded is not None and member.config.max_txn_ops >= COMPARES_MAX:
             self._check_space(decoded)
-            may_read = member.is_damaged or decoded.compares_values or member.state.backend.is_cold
-            if may_read or self._compares_bad_entry(decoded):
+            is_cold = member.state.backend.is_cold  # looking for a bad entry would read from the disk
+            if is_cold or member.is_damaged or decoded.compares_values or self._compares_bad_entry(decoded):
                 self._propose_reading(call, "txn", decoded, data)
             else:
                 self.propose_canonical(call, "txn", data)
@@ -239,11 +239,10 @@ class KV(Service):
             if member.is_damaged:
                 values, others, _ = ranges_read(request)
                 member.guard.check_keys(values + others)
-            needs_fetch = store.backend.is_cold and size is None and not is_fetched
-            if needs_fetch and self._starts_fetch(
-                call, request, partial(self._read_txn, call, request, None, True)
-            ):
-                return
+            if store.backend.is_cold and size is None and not is_fetched:
+                again = partial(self._read_txn, call, request, None, True)
+                if self._starts_fetch(call, request, again):
+                    return
             if not any(compare.range_end for compare in request.compares()):
                 response = read_txn(store, request)
             elif is_admitted:
