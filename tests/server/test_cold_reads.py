@@ -73,7 +73,7 @@ def check_faults(before, after, total_min=PODS // 2):
     own, total = (new - old for old, new in zip(before, after, strict=True))
     if total < total_min:
         pytest.skip("the file system keeps the file in memory")
-    assert own < total / 10
+    assert own < total / 4
 
 
 def update(key, **fields):

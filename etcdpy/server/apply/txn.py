@@ -329,6 +329,7 @@ class _Execution:
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Open a range and read its first step if the budget allows. Return the number of rows visited."""
         revision, reader = self._reader.revision, self._reader.open_range(request)
+        reader.may_put_off = self._writer is None  # an entry cannot wait for a fetch here
         kvs: list[bytes] = []
         if self._range_rows < reader.rows_max and self._bytes_left > 0:
             try:
