@@ -26,7 +26,7 @@ from tests.support.scrape import scrape
 
 from .incidents.scene import Figures, Scene
 from .large_objects import MIB, WAIT_S_MAX, Store
-from .tools import machine, report, run_loadgen
+from .tools import cpu_seconds, machine, report, run_loadgen
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -87,19 +87,20 @@ class ColdStore(Store):
     @contextmanager
     def _measured(self) -> Iterator[Figures]:
         with super()._measured() as figures:
-            before = disk_counters(self._member.process.pid)
+            before = counters_of(self._member.process.pid)
             yield figures
-            after = disk_counters(self._member.process.pid)
+            after = counters_of(self._member.process.pid)
             figures |= {name: after[name] - before[name] for name in after}
 
 
-def disk_counters(pid: int) -> Figures:
-    """Return the major page faults of a process's main thread and of the others, and the former's reads."""
+def counters_of(pid: int) -> Figures:
+    """Return a process's counters of page faults, disk reads and CPU time."""
     process = Path(f"/proc/{pid}")
     thread = process / f"task/{pid}"
     main, total = (int((one / "stat").read_text().rpartition(")")[2].split()[9]) for one in (thread, process))
     read_bytes = int((thread / "io").read_text().partition("read_bytes:")[2].split()[0])
-    return {"main_faults": main, "other_faults": total - main, "main_read_mib": read_bytes / MIB}
+    faults = {"main_faults": main, "other_faults": total - main}
+    return faults | {"main_read_mib": read_bytes / MIB, "cpu_s": cpu_seconds(pid)}
 
 
 def is_above_limit(figures: Figures) -> bool:

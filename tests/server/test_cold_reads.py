@@ -25,7 +25,6 @@ from tests.support.client import Client
 from tests.support.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.patches,
     pytest.mark.lengthy,
     pytest.mark.skipif(sys.platform != "linux", reason="uses the page cache"),
 ]
@@ -131,6 +130,34 @@ def test_entries_fetch_the_previous_values_for_watchers(tmp_path, monkeypatch, n
     check_faults(*asyncio.run(scenario()))
 
 
+def test_odd_requests_are_answered_as_with_a_warm_file(tmp_path, monkeypatch):
+    most = (1 << 63) - 1
+    reads = [
+        {"key": b"pods/001", "revision": most},
+        {"key": b"pods/001", "revision": -most, "limit": -most},
+        {"key": b"pods/", "range_end": b"\0", "limit": most, "count_only": True},
+        {"key": b"z", "range_end": b"a"},
+        {"key": b"long" * 500},
+        {"key": b"long" * 500, "range_end": b"pods/002"},
+    ]
+    requests = [pb.RangeRequest(**fields) for fields in reads]
+    requests += [pb.TxnRequest(success=[{"request_range": fields}]) for fields in reads]
+    requests += [pb.LeaseRevokeRequest(ID=-1), pb.DeleteRangeRequest(key=b"z", range_end=b"a", prev_kv=True)]
+
+    async def outcomes(server):
+        results = await asyncio.gather(*(call(server, one) for one in requests), return_exceptions=True)
+        return [one.details() if isinstance(one, grpc.RpcError) else one for one in results]
+
+    async def scenario():
+        async with cold_member(tmp_path, monkeypatch) as (server, _):
+            cold = await outcomes(server)
+            server.member.state.backend._observer, server.member.state.backend.is_cold = None, False
+            assert await outcomes(server) == cold
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.patches
 def test_a_large_entry_is_fetched_in_parts(tmp_path, monkeypatch):
     async def scenario():
         async with cold_member(tmp_path, monkeypatch, pods=4000, repeats=700) as (server, _):
@@ -157,6 +184,7 @@ def test_the_index_of_a_list_is_fetched(tmp_path, monkeypatch, fields):
     check_faults(*asyncio.run(scenario()))
 
 
+@pytest.mark.patches
 def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatch):
     """It checks the pages without a mapping, which causes no page faults."""
 
@@ -187,6 +215,7 @@ def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatc
 
 
 @pytest.mark.parametrize("digests_max", [0, 10_000])
+@pytest.mark.patches
 def test_a_compaction_fetches_each_record_again_before_it_removes_it(tmp_path, monkeypatch, digests_max):
     """A large compaction has evicted the records by then, and the flush reads them."""
 
@@ -245,6 +274,7 @@ def test_the_response_to_a_write_waits_for_no_fetch(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.patches
 def test_entries_and_reads_keep_their_order_while_a_fetch_is_slow(tmp_path, monkeypatch):
     def slow_for_the_first(data, *arguments):
         if b"first" in data:
@@ -275,6 +305,7 @@ def test_entries_and_reads_keep_their_order_while_a_fetch_is_slow(tmp_path, monk
 
 
 @pytest.mark.parametrize("fault", ["hangs", "fails"])
+@pytest.mark.patches
 def test_requests_succeed_without_their_fetches(tmp_path, monkeypatch, fault):
     def broken(*_):
         if fault == "hangs":
@@ -317,6 +348,7 @@ def test_the_event_loop_finds_the_damage_that_a_fetch_has_met(tmp_path, monkeypa
 
 
 @pytest.mark.parametrize("waiter", [Queue.ENTRIES, Queue.SCANS], ids=["entry", "compaction"])
+@pytest.mark.patches
 def test_work_that_waits_for_a_fetch_continues_only_after_a_restart(tmp_path, monkeypatch, waiter):
     async def scenario():
         callbacks, errors = [], []
