@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 STEPS = ("update", "put", "get", "list", "compact", "scrub")
+LIST_S = 1.0
 MAIN_SHARE_MAX = 0.02
 # So few faults are no finding, however few the other threads have had.
 MAIN_FAULTS_MIN = 20
@@ -45,10 +46,17 @@ SERVER = (
 class ColdStore(Store):
     """A member whose scrubber runs only during the step `scrub`."""
 
+    def __init__(self, scene: Scene, gigabytes: float, requests: int, memory_share: float) -> None:
+        super().__init__(scene, gigabytes, LIST_S, memory_share)
+        self._requests = requests
+
     def prepare(self) -> None:
         self._restart_with_scrub_period("0")
         self.fill()
         self.limit_memory()
+
+    def update(self) -> Figures:
+        return self._load("txn")
 
     def put(self) -> Figures:
         return self._load("put")
@@ -78,7 +86,7 @@ class ColdStore(Store):
         self.restart()
 
     def _load(self, operation: str) -> Figures:
-        amount = {"seconds": self._seconds, "skip": self._updated, "callers": 20}
+        amount = {"count": self._requests, "skip": self._updated, "callers": 20}
         with self._measured() as figures:
             load = run_loadgen(self._member.endpoint, operation, **self._pods, **amount)
         self._updated += load.operations
@@ -113,7 +121,7 @@ def main() -> int:
     add = parser.add_argument
     add("steps", nargs="*", metavar="STEP", default=STEPS, help=f"default: {' '.join(STEPS)}")
     add("--gigabytes", type=float, default=0.9, help="of values (%(default)s)")
-    add("--seconds", type=float, default=3, help="of each run of requests (%(default)s)")
+    add("--requests", type=int, default=1500, help="of each run of updates, puts or gets (%(default)s)")
     add("--memory-share", type=float, default=0.25, help="of the file (%(default)s)")
     add("--python", default=sys.executable, help="the interpreter that has the etcdpy to be measured")
     add("--directory", help="directory for the data")
@@ -121,14 +129,14 @@ def main() -> int:
     options = parser.parse_args()
     if unknown := sorted(set(options.steps) - {*STEPS}):
         parser.error(f"unknown steps: {', '.join(unknown)}")
-    if min(options.gigabytes, options.seconds, options.memory_share) <= 0:
-        parser.error("--gigabytes, --seconds and --memory-share must be positive")
+    if min(options.gigabytes, options.requests, options.memory_share) <= 0:
+        parser.error("--gigabytes, --requests and --memory-share must be positive")
     kind = Kind("etcdpy", (options.python, "-P", "-c", SERVER))  # -P: not the sources in this directory
     steps = []
     with ExitStack() as resources:
         name = resources.enter_context(tempfile.TemporaryDirectory("", "etcdpy-bench-", options.directory))
         scene = Scene(kind, Path(name).absolute(), 1, resources)
-        store = ColdStore(scene, options.gigabytes, options.seconds, options.memory_share)
+        store = ColdStore(scene, options.gigabytes, options.requests, options.memory_share)
         store.prepare()
         for step in options.steps:
             figures = getattr(store, step)()
