@@ -16,8 +16,9 @@ from etcdpy.client import prefix
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import entry_fetches
 from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.startup import databases
-from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.fetching import THREADS_MAX, Fetcher, Queue
 from tests.server.test_waiting_flush import running
 from tests.state.mvcc_watch.conftest import RecordingSink
@@ -191,14 +192,15 @@ def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatc
     def reads():
         return [resource.getrusage(who).ru_inblock for who in (resource.RUSAGE_THREAD, resource.RUSAGE_SELF)]
 
-    def evicting(backend, queue, lookups, done):
+    def evicting(scrubber, backend):
         # Otherwise the check of the pages would bring in everything that the later checks read.
-        os.posix_fadvise(backend.database.descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-        return fetch(backend, queue, lookups, done)
+        if scrubber._unfetched is not None:
+            os.posix_fadvise(backend.database.descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+        return start_fetch(scrubber, backend)
 
     async def scenario():
         async with cold_member(tmp_path, monkeypatch) as (server, _):
-            monkeypatch.setattr(Backend, "fetch", evicting)
+            monkeypatch.setattr(Scrubber, "_start_fetch", evicting)
             scrubber, ended, before = (
                 server._runtime.background.scrubber,
                 asyncio.Event(),
@@ -209,7 +211,7 @@ def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatc
             assert not scrubber.found
             return zip(before, (faults(), reads()), strict=True)
 
-    fetch = Backend.fetch
+    start_fetch = Scrubber._start_fetch
     for before, after in asyncio.run(scenario()):
         check_faults(before, after, 10)
 
