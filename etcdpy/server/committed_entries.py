@@ -150,7 +150,8 @@ class CommittedEntries:
         ready_index = UNLIMITED
         # A fetch may read more than its entries, and LMDB can crash on a damaged page.
         if member.state.backend.is_cold and waiting and not damage.is_found:
-            ready_index = self._fetches.advance(member.state, self._covered_index)
+            backend, hub = member.state.backend, member.state.hub
+            ready_index = self._fetches.advance(backend, hub.has_previous_watchers, self._covered_index)
             if ready_index <= member.applied_index:
                 return False
         started_at, first_index = member.clock(), member.applied_index

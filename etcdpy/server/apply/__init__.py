@@ -14,6 +14,8 @@
     compares             evaluates the compares of a Txn
     large_txn_response   ranges of a Txn that are read after it was applied
     stepped_write        applies a large write in steps, and publishes it atomically
+    lookups              the keys that a request may look up
+    entry_fetches        fetches their pages before entries are applied, if the file is larger than memory
     steps                work as a generator that can be paused
 
 Writes arrive as the types of `proto.wire.kv_requests`, whichever decoder read them. Start with `applier`.

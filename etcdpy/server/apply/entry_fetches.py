@@ -23,9 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.state import State
     from etcdpy.state.mvcc.key_lookups import KeyLookups
-    from etcdpy.storage.backend import Reader
+    from etcdpy.storage.backend import Backend, Reader
 
 # Limits on how far the fetches run ahead. Pages that wait too long are evicted again.
 BATCH_ENTRIES_MAX: Final = 64
@@ -90,19 +89,22 @@ class EntryFetches:
         """Forget all fetches, because the database has been replaced."""
         self._batches.clear()
 
-    def advance(self, state: State, covered_index: int) -> int:
+    def advance(self, backend: Backend, has_previous_watchers: bool, covered_index: int) -> int:
         """Start the fetches that are due, and return the last index that the next step may apply.
 
         If that is no waiting entry, `on_fetched` follows. The queue must not be empty.
 
         Args:
+            has_previous_watchers: see `lookups_of`.
             covered_index: the entries up to this index need no fetch.
         """
         batches, applied_index = self._batches, self._waiting[0].index - 1
         while batches and batches[0].last_index <= applied_index:
             batches.popleft()
         ready_index = max(applied_index, covered_index)
-        self._start_batches(state, batches[-1].last_index if batches else ready_index)
+        self._start_batches(
+            backend, has_previous_watchers, batches[-1].last_index if batches else ready_index
+        )
         for batch in batches:
             if batch.is_running:
                 return ready_index
@@ -112,7 +114,7 @@ class EntryFetches:
                     return ready_index
                 if batch.fetched_index == applied_index and batch.rows_ahead >= STAGED_ROWS_MAX:
                     return ready_index + 1
-                if self._start(state, batch):
+                if self._start(backend, batch):
                     return ready_index
             ready_index = batch.last_index
         return ready_index if batches else UNLIMITED
@@ -122,22 +124,22 @@ class EntryFetches:
         if self._batches and self._batches[0].is_paused:
             self._batches[0].rows_ahead -= rows
 
-    def _start_batches(self, state: State, last_index: int) -> None:
+    def _start_batches(self, backend: Backend, has_previous_watchers: bool, last_index: int) -> None:
         """Start fetching the entries after `last_index`, spread over the threads."""
         waiting = self._waiting
         first = last_index + 1 - waiting[0].index
         size = min(-((first - len(waiting)) // THREADS_MAX), BATCH_ENTRIES_MAX)
         while first < len(waiting) and len(self._batches) < BATCHES_MAX:
-            batch = _Batch(list(islice(waiting, first, first + size)), state.hub.has_previous_watchers)
-            if not self._start(state, batch):
+            batch = _Batch(list(islice(waiting, first, first + size)), has_previous_watchers)
+            if not self._start(backend, batch):
                 return
             self._batches.append(batch)
             first += size
 
-    def _start(self, state: State, batch: _Batch) -> bool:
+    def _start(self, backend: Backend, batch: _Batch) -> bool:
         batch.is_paused = False
         lookups = partial(batch.fetch, self._waiting[0].index - 1)
-        batch.is_running = state.backend.fetch(Queue.ENTRIES, lookups, partial(self._fetched, batch))
+        batch.is_running = backend.fetch(Queue.ENTRIES, lookups, partial(self._fetched, batch))
         return batch.is_running
 
     def _fetched(self, batch: _Batch) -> None:

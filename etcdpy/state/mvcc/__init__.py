@@ -29,6 +29,7 @@ Read `store` first.
     watch_history    reading past events for lagging watchers
     record_import    loading and validating the records of a snapshot
     scrub            searching for damage by comparing the records with the index
+    key_lookups      reading the pages of keys in another thread, before a request needs them
     usage_scan       measuring the space used under a prefix
 """
 
