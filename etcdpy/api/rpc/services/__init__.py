@@ -6,6 +6,7 @@
     usage, overload      etcdpy's extensions: database usage and throttled clients
     base                 response headers, proposals and their results
     range_call           one Range RPC, with backpressure and the range cache
+    request_fetch        the wait for an RPC's pages, if the file is larger than memory
     long_range           a Range that needs several steps
     range_stream         one RangeStream RPC
     range_compare_txn    a read-only Txn with range compares
