@@ -17,6 +17,7 @@ from etcdpy.proto.wire.integers import read_u64
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import Entry, Message, MessageType
+from etcdpy.raft.short_messages import ShortMessages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,9 +39,10 @@ class MessageEncoder:
 
     def __init__(self) -> None:
         self.heartbeat = _with_length(_LINK_HEARTBEAT)
+        self._codec = ShortMessages()
 
     def encode(self, message: Message) -> bytes:
-        return _with_length(raft_codec.encode_message(message))
+        return _with_length(self._codec.encode(message))
 
 
 class AppEncoder:
@@ -83,8 +85,11 @@ class _Input:
         self._chunk_bytes = 0
 
     def add(self, data: bytes) -> None:
-        self._chunks.append(data)
-        self._chunk_bytes += len(data)
+        if self._chunks or self._position < len(self._data):
+            self._chunks.append(data)
+            self._chunk_bytes += len(data)
+        else:
+            self._data, self._position = data, 0
 
     def has(self, size: int) -> bool:
         """Return whether at least `size` bytes are available."""
@@ -112,15 +117,16 @@ class _Input:
 
     def take_field(self) -> bytes | None:
         """Consume a length-prefixed field, or return None if it is incomplete."""
-        if not self.has(8):
+        if self._position + 8 > len(self._data) and not self.has(8):
             return None
         length = read_u64(self._data, self._position)
         if length > MESSAGE_BYTES_MAX:
             raise MalformedStream(f"a message of {length} bytes")
-        if not self.has(8 + length):
+        if self._position + 8 + length > len(self._data) and not self.has(8 + length):
             return None
-        self._position += 8
-        return self.take(length)
+        start = self._position + 8
+        self._position = start + length
+        return self._data[start : self._position]
 
 
 class MessageDecoder:
@@ -128,6 +134,7 @@ class MessageDecoder:
 
     def __init__(self) -> None:
         self._input = _Input()
+        self._codec = ShortMessages()
 
     def feed(self, data: bytes) -> Iterator[Message]:
         """Add `data` and yield each message that is now complete, skipping link heartbeats.
@@ -137,7 +144,10 @@ class MessageDecoder:
         """
         self._input.add(data)
         while (body := self._input.take_field()) is not None:
-            message = _decode_message(body)
+            try:
+                message = self._codec.decode(body)
+            except MalformedMessage as error:
+                raise MalformedStream(str(error)) from error
             if message.from_:  # only a link heartbeat may lack a sender
                 yield message
 
