@@ -11,6 +11,7 @@
     redaction       removes passwords from URLs and messages
     addresses       the host in a client's address
     repeats         limits how often an event is logged
+    periodic        periodic actions that share one timer
     systems         which features run on this operating system
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 PEERS_TIMEOUT_S = 5.0
 PEERS_POLL_INTERVAL_S = 0.05
 STREAMS_CLOSE_TIMEOUT_S = 0.1
-TICK_INTERVAL_S = 1.0
 # Limits how long a client that stalls during the TLS handshake can occupy a file descriptor.
 HANDSHAKE_TIMEOUT_S = 10.0
 # The listen backlog is large because etcd followers open a connection per lease renewal if the leader stalls.
@@ -60,7 +59,6 @@ class PeerPort:
         self.calls = PeerCalls(member, self.transport.client, local_member)
         self._listener = PeerListener(local_member, self.transport, log, tls)
         self._servers: list[asyncio.Server] = []
-        self._ticking: asyncio.Task[None] | None = None
         self._is_started = False
 
     async def bind(self, urls: Iterable[Url]) -> None:
@@ -85,12 +83,7 @@ class PeerPort:
         self._is_started = True
         self.update_peers()
         await start_listeners(self._servers)
-        self._ticking = self._loop.create_task(self._tick_forever())
-
-    async def _tick_forever(self) -> None:
-        while True:
-            await asyncio.sleep(TICK_INTERVAL_S)
-            self._listener.server.tick(self._loop.time())
+        self.transport.on_check = self._listener.server.tick
 
     def update_peers(self) -> None:
         """Apply a membership change: connect to new members, disconnect removed members, update URLs."""
@@ -127,8 +120,6 @@ class PeerPort:
 
     async def stop(self) -> None:
         """Close the listeners and all connections."""
-        if self._ticking is not None:
-            self._ticking.cancel()
         await close_listeners(self._servers)
         if self._tls is not None:
             await self._tls.cancel_handshakes()

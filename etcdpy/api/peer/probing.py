@@ -1,4 +1,4 @@
-"""Probe a peer every few seconds to measure the round-trip time, and log warnings while it is unhealthy."""
+"""Probe a peer to measure the round-trip time, and log warnings while it is unhealthy."""
 
 from __future__ import annotations
 
@@ -15,6 +15,11 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.client import HttpClient
 
 PROBE_INTERVAL_S = 4.0
+# While the streams from a peer last, they show that it is healthy. Probes then only measure the round trip,
+# as often as etcd's do.
+STEADY_INTERVAL_S = 30.0
+# The probes that must succeed before that. `doctor` needs a few measurements soon after a start.
+STEADY_PROBES_MIN = 3
 PROBE_TIMEOUT_S = 5.0
 WARNING_INTERVAL_S = 5.0
 # Weight of a new measurement in the smoothed round-trip time.
@@ -50,45 +55,76 @@ class Prober:
         self._round_trip_s = 0.0
         self._is_healthy = False
         self._error = ""
+        self._loop = asyncio.get_running_loop()
+        self._probed_at = self._loop.time()
+        self._warn_at = self._probed_at + WARNING_INTERVAL_S
+        self._running = 0
+        self._connected_at: float | None = None
+        self._successes = 0  # consecutive ones, since the streams were connected
 
-    async def probe_forever(self) -> None:
-        while True:
-            await asyncio.sleep(PROBE_INTERVAL_S)
-            await self.probe()
+    def check(self, now: float, connected_at: float | None) -> bool:
+        """Log a warning if one is due. Return whether the caller must start `probe`.
+
+        Args:
+            connected_at: since when we have been reading streams from the member, or None if we are not.
+        """
+        if now >= self._warn_at:
+            self._warn_at = now + WARNING_INTERVAL_S
+            if not self._is_healthy:
+                self._warn()
+        if connected_at is None or connected_at != self._connected_at:
+            self._connected_at, self._successes = connected_at, 0
+        interval_s = STEADY_INTERVAL_S if self._successes >= STEADY_PROBES_MIN else PROBE_INTERVAL_S
+        if self._running or now < self._probed_at + interval_s:
+            return False
+        self._probed_at = now
+        return True
 
     async def probe(self) -> None:
         """Measure the round-trip time, on a connection that carries no other requests."""
-        loop = asyncio.get_running_loop()
-        started, url = loop.time(), self._next_url()
+        url = self._next_url()
+        self._running += 1
+        try:
+            # etcd closes idle connections after 5 s, and the handshakes of a new one are not a round trip.
+            if self._client.has_idle_connection(url) or await self._request(url):
+                started = self._loop.time()
+                if await self._request(url):
+                    self._record(self._loop.time() - started)
+        finally:
+            self._running -= 1
+
+    async def _request(self, url: str) -> bool:
+        """Send one probe, and return whether the member is healthy."""
         try:
             answer = await self._client.request(
                 "GET", url, "/raft/probing", headers=self._headers, seconds=PROBE_TIMEOUT_S
             )
         except OSError as error:
-            self._is_healthy, self._error = False, str(error) or "i/o timeout"
-            return
-        self._on_response(answer.headers)
-        self._is_healthy, self._error = answer.status == 200, ""
-        if answer.status == 200:
-            measured = loop.time() - started
-            if self._round_trip_s:
-                self._round_trip_s += SMOOTHING * (measured - self._round_trip_s)
-            else:
-                self._round_trip_s = measured
-            self._metrics.round_trips_s.observe(measured)
+            self._error = str(error) or "i/o timeout"
         else:
-            self._error = f"got unexpected HTTP status code {answer.status} from {url}/raft/probing"
+            self._on_response(answer.headers)
+            unexpected = f"got unexpected HTTP status code {answer.status} from {url}/raft/probing"
+            self._error = "" if answer.status == 200 else unexpected
+        self._is_healthy = not self._error
+        if self._error:
+            self._successes = 0
+        return self._is_healthy
 
-    async def warn_forever(self) -> None:
-        """Log etcd's warning repeatedly while the member does not respond."""
-        while True:
-            await asyncio.sleep(WARNING_INTERVAL_S)
-            if not self._is_healthy:
-                fields = {
-                    "round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE",
-                    "remote-peer-id": f"{self._member_id:x}",
-                    "rtt": duration_text(self._round_trip_s),
-                }
-                if self._error:
-                    fields["error"] = self._error
-                self._log.warn("prober detected unhealthy status", **fields)
+    def _record(self, measured_s: float) -> None:
+        self._successes += 1
+        if self._round_trip_s:
+            self._round_trip_s += SMOOTHING * (measured_s - self._round_trip_s)
+        else:
+            self._round_trip_s = measured_s
+        self._metrics.round_trips_s.observe(measured_s)
+
+    def _warn(self) -> None:
+        """Log etcd's warning about a member that does not respond."""
+        fields = {
+            "round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE",
+            "remote-peer-id": f"{self._member_id:x}",
+            "rtt": duration_text(self._round_trip_s),
+        }
+        if self._error:
+            fields["error"] = self._error
+        self._log.warn("prober detected unhealthy status", **fields)

@@ -50,7 +50,9 @@ STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 
 # The defaults, and also the minimums, of --raft-read-timeout and --raft-write-timeout.
 READ_TIMEOUT_S = WRITE_TIMEOUT_S = 5.0
-LINK_HEARTBEAT_S = READ_TIMEOUT_S / 3
+# A stream gets a link heartbeat if it has carried nothing since the previous check. So it is silent for at
+# most two checks: a third of the read timeout, as with etcd.
+LINK_CHECK_S = READ_TIMEOUT_S / 6
 DIAL_PAUSE_S = 0.1
 PIPELINE_WORKERS = 4
 PIPELINE_MESSAGES_MAX = 64
@@ -111,8 +113,6 @@ class RemoteMember:
         self.was_active = False
         if opens_streams:
             self._start_readers()
-            self._spawn(self._prober.probe_forever())
-            self._spawn(self._prober.warn_forever())
 
     # Sending.
 
@@ -149,15 +149,16 @@ class RemoteMember:
             attached.close()
             del self._writers[kind]
 
-    def send_heartbeats(self, write_timeout_s: float = WRITE_TIMEOUT_S) -> None:
-        """Write a link heartbeat to each stream, and abort streams whose writes have timed out."""
-        now = self._loop.time()
+    def check_link(self, now: float, write_timeout_s: float) -> None:
+        """Keep silent streams alive, abort streams whose writes have timed out, and probe if that is due."""
         for kind, writer in list(self._writers.items()):
             if writer.is_stuck(now, write_timeout_s):
                 self._log.warn("closed a stream after write timeout", stream=kind, peer=f"{self.member_id:x}")
                 writer.abort()
             elif writer.is_open:
-                writer.write_heartbeat()
+                writer.keep_alive()
+        if self._prober.check(now, self.active_since if self._readers else None):
+            self._spawn(self._prober.probe())
 
     async def _drain_pipeline(self) -> None:
         try:

@@ -37,6 +37,7 @@ class StreamWriter:
         self._frames: list[bytes] = []
         self._frame_bytes = 0
         self._written = 0
+        self._written_at_check = 0
         # Total bytes written to the socket, and the time when that total last grew.
         self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -63,6 +64,13 @@ class StreamWriter:
             frames, size = self._frames, self._frame_bytes
             self._frames, self._frame_bytes = [], 0
             self._write_chunk(frames, size)
+
+    def keep_alive(self) -> None:
+        """Write a link heartbeat unless anything has been written since the start of the previous call."""
+        is_silent = self._written == self._written_at_check
+        self._written_at_check = self._written
+        if is_silent:
+            self.write_heartbeat()
 
     def write_heartbeat(self) -> None:
         """Write a link heartbeat, which keeps the peer's read timeout from expiring."""

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.headers import identity_headers, request_headers
 from etcdpy.api.peer.metrics import TransportMetrics
-from etcdpy.api.peer.remote_member import LINK_HEARTBEAT_S, READ_TIMEOUT_S, WRITE_TIMEOUT_S, RemoteMember
+from etcdpy.api.peer.remote_member import LINK_CHECK_S, READ_TIMEOUT_S, WRITE_TIMEOUT_S, RemoteMember
 from etcdpy.api.peer.streams import group_by_receiver
+from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.http1.client import HttpClient
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from etcdpy.api.peer.local_member import LocalMember
     from etcdpy.config.logs.logger import Logger
@@ -26,6 +26,10 @@ class PeerTransport:
     Args:
         peer_urls: our advertised peer URLs, sent to members whose configuration does not contain us yet.
         client: sends all requests, and is closed by `stop`.
+
+    Attributes:
+        periodic: runs the checks of all links, about once a second.
+        on_check: called with the current time at each check.
     """
 
     def __init__(
@@ -50,7 +54,10 @@ class PeerTransport:
         self._stopping: set[asyncio.Task[None]] = set()
         self._read_timeout_s = read_timeout_s
         self.client = client or HttpClient()
-        self._heartbeats = asyncio.get_running_loop().create_task(self._heartbeat_forever())
+        self._loop = asyncio.get_running_loop()
+        self.on_check: Callable[[float], None] | None = None
+        self.periodic = PeriodicActions(self._loop)
+        self.periodic.every(LINK_CHECK_S, self._check_links)
         local_member.history.on_learned = self._announce_history
         self._announce_history()
 
@@ -138,23 +145,24 @@ class PeerTransport:
         """Return the ids of the other members of the configuration, ascending."""
         return sorted(self._remotes)
 
-    async def _heartbeat_forever(self) -> None:
-        while True:
-            await asyncio.sleep(LINK_HEARTBEAT_S)
-            for remote in self._remotes.values():
-                remote.send_heartbeats(self._write_timeout_s)
+    def _check_links(self) -> None:
+        now = self._loop.time()
+        for remote in self._remotes.values():
+            remote.check_link(now, self._write_timeout_s)
+        self.client.postpone_timeouts(now + 2 * LINK_CHECK_S)
+        if self.on_check is not None:
+            self.on_check(now)
 
     def _stop_later(self, remote: RemoteMember) -> None:
         # Use a new task, because the caller may be one of `remote`'s reader tasks, which cannot await itself.
-        task = asyncio.get_running_loop().create_task(remote.stop())
+        task = self._loop.create_task(remote.stop())
         self._stopping.add(task)
         task.add_done_callback(self._stopping.discard)
 
     async def stop(self) -> None:
         """Close all connections."""
-        self._heartbeats.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await self._heartbeats
+        self.periodic.stop()
+        self.on_check = None
         remotes = [*self._remotes.values(), *self._unconfigured.values()]
         self._remotes.clear()
         self._unconfigured.clear()

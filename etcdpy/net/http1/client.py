@@ -7,6 +7,7 @@ import os
 import ssl
 from collections import Counter, defaultdict, deque
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     OnHeaders = Callable[[Mapping[str, str]], Callable[[bytes], None] | None]
 
 CONNECT_SECONDS = 2.0
+# The time that a stream gets to read its socket once more before it fails for silence.
+LAST_READ_SECONDS = 0.002
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 HEAD_BYTES_MAX = 64 * 1024
 # Maximum idle connections per server. Enough to forward concurrent lease renewals to an etcd leader.
@@ -66,6 +69,7 @@ class HttpClient:
         self._failed_urls: set[str] = set()
         self._dials: Counter[str] = Counter()
         self._open: set[_ClientConnection] = set()
+        self._streams: list[_ClientConnection] = []
 
     async def request(
         self,
@@ -114,6 +118,16 @@ class HttpClient:
     def spare_connections(self, url: str) -> int:
         """Return the number of idle connections to a URL, minus the number currently being opened."""
         return len(self._idle[url]) - self._dials[url]
+
+    def has_idle_connection(self, url: str) -> bool:
+        """Return whether a request to a URL would need no new connection."""
+        return any(not one.transport.is_closing() for one in self._idle[url])
+
+    def postpone_timeouts(self, before: float) -> None:
+        """Restart the streams' timers that would fire before this time, so that they wake nothing in vain."""
+        for connection in self._streams:
+            if connection.silence_check_at < before:
+                connection.check_silence()
 
     async def upload(
         self,
@@ -167,12 +181,14 @@ class HttpClient:
             OSError: the stream was interrupted.
         """
         connection, _ = await self._connect(url, is_new=True)
+        self._streams.append(connection)
         try:
             connection.expect_response(on_headers)
             connection.transport.write(_head("GET", url, path, headers, 0))
             await connection.wait_completed(silence_seconds)
             return connection.response()
         finally:
+            self._streams.remove(connection)
             connection.abort()
 
     async def _connect(self, url: str, *, is_new: bool = False) -> tuple[_ClientConnection, bool]:
@@ -259,6 +275,9 @@ class _ClientConnection(FlowControl):
         self.completed: asyncio.Future[None]
         self.status = 0
         self.is_reusable = False
+        self.silence_check_at = inf
+        self._silence_seconds = inf
+        self._silence_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
@@ -386,16 +405,36 @@ class _ClientConnection(FlowControl):
             self._complete(error or ConnectionResetError("the server closed the connection"))
 
     async def wait_completed(self, seconds: float) -> None:
-        """Wait for the end of the response.
+        """Wait for the end of the response. It fails with TimeoutError if nothing arrives for `seconds`."""
+        self._silence_seconds = seconds
+        self.check_silence()
+        try:
+            await self.completed
+        finally:
+            self._cancel_silence_timer()
 
-        Raises:
-            TimeoutError: nothing arrived for `seconds`.
-        """
-        while not self.completed.done():
-            left = self.received_at + seconds - self._loop.time()
-            if left <= 0:
-                raise TimeoutError(f"nothing received for {seconds:g} s")
-            await asyncio.wait([self.completed], timeout=left)
+    def check_silence(self) -> None:
+        """Fail the response if the server has been silent for too long. Otherwise restart the timer."""
+        self._cancel_silence_timer()
+        seconds = self._silence_seconds
+        self.silence_check_at = self.received_at + seconds
+        left = self.silence_check_at - self._loop.time()
+        if left > 0:
+            self._silence_timer = self._loop.call_later(left, self.check_silence)
+        else:
+            # After a pause of this process, timers can run before the sockets are read.
+            self._silence_timer = self._loop.call_later(LAST_READ_SECONDS, self._time_out, self.received_at)
+
+    def _time_out(self, received_at: float) -> None:
+        if self.received_at > received_at:
+            self.check_silence()
+        else:
+            self._complete(TimeoutError(f"nothing received for {self._silence_seconds:g} s"))
+
+    def _cancel_silence_timer(self) -> None:
+        if self._silence_timer is not None:
+            self._silence_timer.cancel()
+            self._silence_timer = None
 
 
 def _dial_address(url: str) -> str:

@@ -21,6 +21,7 @@ from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.foundation.memory import memory_bytes
+from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.http.http_router import HttpRouter
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
+    from etcdpy.foundation.periodic import Periodic
     from etcdpy.state.cluster.urls import Url
 
     Factory = Callable[[], asyncio.Protocol]
@@ -78,6 +80,7 @@ class Listeners:
         metrics_urls: the URLs of `--listen-metrics-urls`, served after `start_metrics`.
         port: the registry and shared state of all client connections.
         http: the HTTP/1.1 server, which also handles HTTP requests over HTTP/2.
+        periodic: the periodic work of the port.
     """
 
     def __init__(
@@ -105,7 +108,8 @@ class Listeners:
         self._metrics_servers: list[asyncio.Server] = []
         self._servers: list[asyncio.Server] = []
         self._paths: list[str] = []
-        self._timers: list[asyncio.TimerHandle] = []
+        self.periodic = PeriodicActions(self._loop)
+        self._ticks: Periodic | None = None
         self.urls: list[str] = []
         self.http_urls: list[str] = []
         self.metrics_urls: list[str] = []
@@ -192,32 +196,26 @@ class Listeners:
     async def start_metrics(self) -> None:
         """Start serving health and metrics, which must work even if the member never becomes ready."""
         await start_listeners(self._metrics_servers)
-        self.every(TICK_S, self._tick)
+        self._ticks = self.periodic.every(TICK_S, self._tick)
 
     def _tick(self) -> None:
+        assert self._ticks is not None, "the port has not started"
         now = self._loop.time()
         for port in (self.port, self._metrics_port):
-            port.expect_tick(now, TICK_S)
+            port.expect_tick(now, self._ticks.due_at - now)
             port.tick(now)
         self.port.report_slowed_clients()
 
     async def start(self) -> None:
         """Start accepting client connections."""
         await start_listeners(self._servers)
-        if not self._timers:
+        if self._ticks is None:
             await self.start_metrics()
         self.every(self._config.election_timeout_ms / 1000, self._router.run_checks)
 
     def every(self, interval_s: float, action: Callable[[], None]) -> None:
         """Call `action` every `interval_s` seconds, until `stop`."""
-        index = len(self._timers)
-
-        def run() -> None:
-            # Reschedule first, so that an exception in `action` does not stop the timer.
-            self._timers[index] = self._loop.call_later(interval_s, run)
-            action()
-
-        self._timers.append(self._loop.call_later(interval_s, run))
+        self.periodic.every(interval_s, action)
 
     async def stop(self) -> None:
         """Refuse new RPCs, give running ones `STOP_GRACE_S` to finish, then abort the rest."""
@@ -227,8 +225,7 @@ class Listeners:
             self.port.close(STOP_GRACE_S),
             self._metrics_port.close(STOP_GRACE_S),
         )
-        for timer in self._timers:
-            timer.cancel()
+        self.periodic.stop()
         self._deadlines.close()
         for server in servers:
             await server.wait_closed()
