@@ -237,6 +237,7 @@ class Server:
             observe=None if self._audit is None else self._audit.observer(self.api),
         )
         self._runtime.raft_loop.on_turn_end = self._listeners.port.flush_queue.flush
+        self._runtime.ticker.riders += [self._listeners.periodic, self.peers.transport.periodic]
         await self._listeners.bind()
         await self.peers.bind(self.config.listen_peer_urls)
         if any(url.port == 0 for url in self.config.advertise_client_urls):

@@ -8,6 +8,7 @@
     account_log                 log lines about users, roles, failed logins and rejected tokens
     peer_api, peers             what peers can request, and what the member needs from the peer port
     runtime, platform           assemble a member from a clock, a disk and threads, real or simulated
+    ticker                      the timer; a follower ticks when the heartbeat arrives
     damage_guard                what clients get from a member whose database is damaged
     history, origin, stored_id  tell clusters apart that were bootstrapped or restored with the same flags
     scheduler                   runs long work in short steps

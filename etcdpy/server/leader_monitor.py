@@ -33,6 +33,7 @@ class LeaderMonitor:
         self._silence_s = SILENT_HEARTBEATS * tick_s
         self._heard_at = clock()
         self._leader = 0  # the leader as of the last `report`
+        self._is_gone = False
 
     def received(self, message: Message) -> None:
         """Record the arrival of a message. Called before Raft processes the message."""
@@ -45,10 +46,13 @@ class LeaderMonitor:
             self.report()
 
     def report(self) -> None:
-        """Report to Raft whether the leader is down. Called before each tick."""
+        """Report to Raft whether the leader is down. Called before each tick of a non-leader."""
         leader = self._leader = self._node.leader
-        self._node.report_leader_gone(
-            leader not in (0, self._node.id)
-            and self._clock() - self._heard_at >= self._silence_s
+        is_gone = (
+            self._clock() - self._heard_at >= self._silence_s
+            and leader not in (0, self._node.id)
             and self._connections.is_gone(leader)
         )
+        if is_gone or self._is_gone:
+            self._node.report_leader_gone(is_gone)
+        self._is_gone = is_gone

@@ -31,7 +31,7 @@ class QuorumContact:
         self._recent_until = 0.0
 
     def mark(self) -> None:
-        """Record the current time for the next heartbeat round. Called before each tick."""
+        """Record the current time for the next heartbeat round. A leader calls this before each tick."""
         self._marks.append((self._node.sent_round + 1, self._clock()))
 
     def is_recent(self) -> bool:

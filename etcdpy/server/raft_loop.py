@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.peers import Peers, Transport
     from etcdpy.server.state import State
+    from etcdpy.server.ticker import Ticker
 
 # Backpressure: new proposals wait while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
@@ -76,9 +77,11 @@ class RaftLoop:
         peers: Peers,
         install_snapshot: Callable[[Snapshot], State],
         call_soon: Callable[[Callable[[], None]], object],
+        ticker: Ticker,
     ) -> None:
         self._member = member
         self._background = background
+        self._ticker = ticker
         self._storage = storage
         self._disk = disk
         self._transport = transport
@@ -95,6 +98,7 @@ class RaftLoop:
         self._late_s = LATE_HEARTBEATS * tick_s
         self._is_overloaded = False  # whether backend flushes are so far behind that new writes must wait
         self._flushed_batches = 0  # the backend's count at the last tick
+        self._watches_flush = False  # whether the last check has found a state that a later one must end
         self._held_ticks = 0  # for how long the running flush has held back writes
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
@@ -106,17 +110,19 @@ class RaftLoop:
 
     def step(self, message: Message) -> None:
         """Process a Raft message from a peer."""
-        member = self._member
+        member, node, kind = self._member, self._member.node, message.type
+        if self._ticker.is_deferring:
+            self._ticker.catch_up()
         if member.is_stopped:
             return
         self._leader_monitor.received(message)
         if self._lost.terms:
             self._lost.received(message)
-        if message.type is MessageType.PROP:
+        if kind is MessageType.PROP:
             is_repeated = member.state.membership.may_include_3_5
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
-            message.type is MessageType.APP
+            kind is MessageType.APP
             and (
                 len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
                 or self.committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER
@@ -125,7 +131,13 @@ class RaftLoop:
         ):
             return  # drop it; the leader will resend the entries
         else:
-            member.node.step(message)
+            node.step(message)
+            if kind is MessageType.HEARTBEAT_RESP or kind is MessageType.APP_RESP:
+                # Most responses that come after the quorum's leave nothing to do.
+                if not node.has_ready() and not node.lagging_followers:
+                    return
+            elif kind is MessageType.HEARTBEAT and message.from_ == self._leader:
+                self._ticker.defer()
         member.wakeup.wake()
 
     def tick(self) -> None:
@@ -133,19 +145,27 @@ class RaftLoop:
         member = self._member
         if member.is_stopped:
             return
-        self._leader_monitor.report()
-        member.quorum_contact.mark()
-        member.node.tick()
-        now = member.clock()
-        self._count_late_heartbeats(now)
+        node, now = member.node, member.clock()
+        if node.role is Role.LEADER:
+            member.quorum_contact.mark()
+            self._count_late_heartbeats(now)
+        else:
+            self._leader_monitor.report()
+        self._ticked_at = now
+        node.tick()
         member.inbox.pending.expire(now, self._lost.timeout_error)
-        self._lost.check()
-        self._forwarded.expire()
+        # After a sleep the CPU's caches are cold, so even a call that does nothing is worth avoiding.
+        if self._lost.terms and self._lost.terms[0].number < member.applied_term:
+            self._lost.check()
+        if self._forwarded.held:
+            self._forwarded.expire()
         member.reads.expire(now)
-        self._request_read_index(member.reads.retry(now))
+        if (context := member.reads.retry(now)) is not None:
+            node.read_index(context)
         member.check_transfers(now)
         self._background.tick(now)
-        self._check_flush()
+        if self._watches_flush or self.committed.queued_bytes or self._background.has_changes:
+            self._check_flush()
         member.wakeup.wake()
 
     def _check_flush(self) -> None:
@@ -165,6 +185,7 @@ class RaftLoop:
         is_holding = is_same_flush and (self._is_overloaded or committed.awaits_flush)
         self._held_ticks = self._held_ticks + 1 if is_holding else 0
         self._check_stall(committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER)
+        self._watches_flush = self._is_overloaded or is_same_flush or not state.damage.is_healthy
 
     def _check_stall(self, is_full: bool) -> None:
         member, damage = self._member, self._member.state.damage
@@ -178,8 +199,7 @@ class RaftLoop:
 
     def _count_late_heartbeats(self, now: float) -> None:
         """Count heartbeats that were late because the process was paused or busy."""
-        last, self._ticked_at = self._ticked_at, now
-        if now - last > self._late_s and self._member.is_leader:
+        if now - self._ticked_at > self._late_s:
             self._member.metrics.late_heartbeats += len(self._member.state.membership.members) - 1
 
     def _request_read_index(self, context: bytes | None) -> None:
@@ -331,6 +351,7 @@ class RaftLoop:
     def _leadership_changed(self, soft_state: SoftState) -> None:
         member, now = self._member, self._member.clock()
         member_log.leader_changed(member.log, soft_state, member.node.term)
+        self._ticker.resume()
         if soft_state.leader != self._leader:
             if soft_state.leader:
                 member.metrics.leader_changes += 1
@@ -338,7 +359,9 @@ class RaftLoop:
                 # The previous leader may have lost the request for a read index.
                 self._request_read_index(member.reads.retry(now, at_once=True))
             self._leader = soft_state.leader
-        if not member.is_leader:
+        if member.is_leader:
+            member.quorum_contact.mark()  # a read may start a heartbeat round before the first tick
+        else:
             member.state.lessor.demote()
         if soft_state.leader:
             self._background.leader_found()

@@ -6,7 +6,6 @@ random numbers), so the simulator tests the code that runs in production.
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.durations import duration_text
@@ -20,6 +19,7 @@ from etcdpy.server.membership_changes import Reconfiguration
 from etcdpy.server.raft_loop import RaftLoop
 from etcdpy.server.snapshots import SnapshotSender
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
+from etcdpy.server.ticker import Ticker
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.mvcc import MvccError
@@ -78,13 +78,22 @@ class Runtime:
         )
         platform.loop.attach(self.member.run)
         platform.scheduler.guard = self._run_job
+        self.ticker = Ticker(platform.loop, platform.clock, config.heartbeat_interval_ms / 1000, self._tick)
 
     def connect(self, disk: Disk, transport: Transport, peers: Peers) -> None:
         """Create the components that need the WAL writer or the peer port. The port needs `member` first."""
         member, platform, storage, loop = self.member, self._platform, self.storage, self._platform.loop
         self.background = tasks = BackgroundTasks(member, storage, disk, platform, peers, self._force_flag)
         self.raft_loop = self.loop_type(
-            member, tasks, storage, disk, transport, peers, self._install_snapshot, loop.call_soon
+            member,
+            tasks,
+            storage,
+            disk,
+            transport,
+            peers,
+            self._install_snapshot,
+            loop.call_soon,
+            self.ticker,
         )
         tasks.repair.install, tasks.repair.resume = (
             self.raft_loop.repair_state,
@@ -100,30 +109,24 @@ class Runtime:
         """Start the ticks. A member that was removed before its last shutdown fails immediately."""
         if self.member.state.membership.is_removed(self.member.member_id):
             self.member.on_failure(PermanentlyRemoved())
-        self._tick_at(self._platform.clock())
+        self.ticker.start()
         self.member.wakeup.wake()
         # Campaign after the Raft loop's first turn, because that turn applies the configuration.
         self._platform.loop.call_soon(self._maybe_campaign)
 
-    def _tick_at(self, when: float) -> None:
-        member, clock = self.member, self._platform.clock
-        if member.is_stopped:
-            return
-        self._check_delay(clock() - when)
+    def _tick(self, delay_s: float) -> bool:
+        if self.member.is_stopped:
+            return False
+        self._check_delay(delay_s)
         self.raft_loop.tick()
-        interval_s, now = member.config.heartbeat_interval_ms / 1000, clock()
-        # Missed ticks are not replayed after a process pause, because they would depose the leader. The next
-        # tick may revoke leases, so wait at least half an interval. That leaves time to read the messages
-        # that arrived during the pause.
-        next_at = max(when + interval_s, now + interval_s / 2)
-        self._platform.loop.call_later(next_at - now, partial(self._tick_at, next_at))
+        return True
 
     def _check_delay(self, delay_s: float) -> None:
         """Record how late a tick is. If the event loop was blocked, log which work blocked it."""
         member = self.member
-        member.metrics.loop_delays_s.observe(max(delay_s, 0.0))
+        member.metrics.loop_delays_s.observe(delay_s if delay_s > 0 else 0.0)
         work, took_s = member.scheduler.take_longest()
-        if max(delay_s, took_s) > BLOCKED_S:
+        if delay_s > BLOCKED_S or took_s > BLOCKED_S:
             if took_s < delay_s / 2:
                 work, took_s = "requests, or a pause of the process", delay_s
             member.log.warn("event loop was blocked", work=work, took=duration_text(took_s))

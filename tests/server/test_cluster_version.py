@@ -44,9 +44,12 @@ class NoPeers:
     def fetch_versions(self, done: Any) -> None:
         done({})
 
+    def active_since(self, member_id: int) -> float | None:
+        return None
+
 
 def monitor_of(member: Any) -> VersionMonitor:
-    return VersionMonitor(member, NoPeers())
+    return VersionMonitor(member, NoPeers(), NoPeers())
 
 
 def test_each_new_cluster_version_is_logged_as_in_etcd() -> None:

@@ -39,21 +39,26 @@ class Recipient(NamedTuple):
 
 
 class Copies:
-    """The checks before a database is sent."""
+    """The checks before a database is sent.
+
+    Attributes:
+        stuck_ticks: for how long this leader has had entries to commit without committing any.
+    """
 
     def __init__(self, member: Member, comparison: Comparison, timer: Timer) -> None:
         self._member = member
         self._comparison = comparison
         self._timer = timer
         self._commit = 0
-        self._stuck_ticks = 0
+        self.stuck_ticks = 0
 
     def tick(self) -> None:
         """Notice a leader that commits nothing. Called once per heartbeat interval."""
         node = self._member.node
-        is_stuck = self._member.is_leader and self._commit == node.commit < node.last_index
-        self._stuck_ticks = self._stuck_ticks + 1 if is_stuck else 0
-        self._commit = node.commit
+        commit = node.commit
+        is_stuck = self._commit == commit < node.last_index and self._member.is_leader
+        self.stuck_ticks = self.stuck_ticks + 1 if is_stuck else 0
+        self._commit = commit
 
     def obstacle(self, recipient: Recipient) -> str:
         """Return why the database must not be sent, or "". This starts no new comparison."""
@@ -69,7 +74,7 @@ class Copies:
         return ""
 
     def _does_quorum_need(self, member_id: int) -> bool:
-        is_stuck = self._stuck_ticks >= STUCK_TIMEOUTS * self._member.config.election_ticks
+        is_stuck = self.stuck_ticks >= STUCK_TIMEOUTS * self._member.config.election_ticks
         return is_stuck and member_id in self._member.node.conf_state.voters
 
     def check_records(self, recipient: Recipient, done: Checked) -> None:

@@ -1,9 +1,12 @@
 """Maintains the cluster version: the lowest version of all members, or the target of a downgrade.
 
-Every few seconds, the leader fetches the versions of all members and proposes a new cluster version if it has
+Every few seconds, the leader polls the versions of all members and proposes a new cluster version if it has
 changed. It ends a downgrade when all members run the target release. If a member does not respond, the
 cluster version is left unchanged. A cluster that has no version yet gets the lowest version among the members
 that respond.
+
+A member can only change its version by restarting, which breaks its connections. So the polls pause while the
+connections last.
 
 An etcd 3.5.1 leader announces the version in a form that 3.7 members ignore. While the cluster may contain
 3.5 members, each new leader therefore announces the version again, even if it has not changed.
@@ -21,19 +24,23 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerRequests
+    from etcdpy.server.peers import Connections, PeerRequests
     from etcdpy.server.proposals import Result
 
 CHECK_INTERVAL_S = 4.0
+# The longest pause, in case a proxy between the members hides a restart.
+PAUSE_S_MAX = 60.0
 
 
 class VersionMonitor:
     """Logs changes of the cluster version, and proposes them while this member is the leader."""
 
-    def __init__(self, member: Member, peers: PeerRequests) -> None:
+    def __init__(self, member: Member, peers: PeerRequests, connections: Connections) -> None:
         self._member = member
         self._peers = peers
-        self._due_at = 0.0
+        self._connections = connections
+        self._due_at = self._paused_until = 0.0
+        self._polled: tuple[object, ...] = ()  # `_circumstances` at the start of the last poll
         self._is_checking = False
         self._has_announced = False
         self._downgrade_interval_s = member.config.downgrade_check_time_s
@@ -42,21 +49,32 @@ class VersionMonitor:
         self._known: Version | None = None
 
     def tick(self, now: float) -> None:
-        """Start the checks that are due. Called once per heartbeat interval."""
+        """Start the checks that are due."""
         version = self._member.state.membership.cluster_version
         if version != self._known and version is not None:
             self._known = version
             # Scripts wait for this etcd log line.
             self._member.log.info("enabled capabilities for version", **{"cluster-version": version.short})
         if not self._member.is_leader:
-            self._due_at = 0.0
+            self._due_at = self._paused_until = 0.0
             self._has_announced = False
         elif now >= self._due_at and not self._is_checking:
             self._due_at = now + CHECK_INTERVAL_S
-            self._is_checking = True
-            self._peers.fetch_versions(self._maybe_propose)
+            self._maybe_poll(now)
         elif self._downgrade_interval_s > 0 and self._member.state.membership.downgrade is not None:
             self._check_downgrade(now)
+
+    def _maybe_poll(self, now: float) -> None:
+        circumstances = self._circumstances()
+        if now >= self._paused_until or circumstances != self._polled:
+            self._is_checking, self._polled, self._paused_until = True, circumstances, 0.0
+            self._peers.fetch_versions(self._maybe_propose)
+
+    def _circumstances(self) -> tuple[object, ...]:
+        """Return a value that changes whenever a poll could lead to another decision."""
+        membership = self._member.state.membership
+        connected = {one.id: self._connections.active_since(one.id) for one in membership.members}
+        return membership.cluster_version, membership.downgrade, connected
 
     def _check_downgrade(self, now: float) -> None:
         if now >= self._downgrade_due_at and not self._is_ending_downgrade:
@@ -95,6 +113,8 @@ class VersionMonitor:
         )
         if wanted is None and not self._has_announced and membership.may_include_3_5:
             wanted = membership.cluster_version
+        if wanted is None and self._are_all_known(versions):
+            self._paused_until = self._due_at + PAUSE_S_MAX
         if wanted is None or not self._member.is_leader:
             self._is_checking = False
             return
@@ -102,6 +122,13 @@ class VersionMonitor:
         self._member.log.info("setting the cluster version", **{"cluster-version": wanted.short})
         request = ClusterVersionSetRequest(ver=str(wanted))
         self._member.propose_as_leader("cluster_version_set", request, self._applied)
+
+    def _are_all_known(self, versions: Mapping[int, Version | None]) -> bool:
+        """Return whether each peer has responded and is connected, so that its restart would be noticed."""
+        return all(
+            version is not None and self._connections.active_since(member_id) is not None
+            for member_id, version in versions.items()
+        )
 
     def _applied(self, result: Result) -> None:
         self._is_checking = False

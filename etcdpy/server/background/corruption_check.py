@@ -80,7 +80,7 @@ class CorruptionMonitor:
         self._checked_revision = 0  # revision of the newest compaction whose check was conclusive
 
     def tick(self, now: float) -> None:
-        """Start a check if one is due. Called once per heartbeat interval."""
+        """Start a check if one is due. Called at each housekeeping."""
         if self._is_checking or not self._member.is_leader:
             return
         if self._interval_s:

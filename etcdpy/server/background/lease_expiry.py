@@ -52,7 +52,10 @@ class LeaseExpiry:
     def tick(self, now: float) -> None:
         """Check for expired leases and due checkpoints. Called once per heartbeat interval."""
         self._ticked_at = now
-        self._check(now, self._checks_per_tick)
+        if self._member.state.lessor.is_primary:
+            self._check(now, self._checks_per_tick)
+        else:
+            self._was_confirmed = True
 
     def _check(self, ticked_at: float, checks_left: int) -> None:
         """Measure stalls and wake the job. Schedule another check if one is due before the next tick."""
@@ -74,7 +77,8 @@ class LeaseExpiry:
         blocked_s = 0.0 if is_confirmed or self._was_confirmed else now - self._checked_before
         self._was_confirmed = is_confirmed
         lessor.stalls.check(now, now + self._interval_s, blocked_s)
-        if len(lessor) or lessor.unqueued:
+        has_checkpoints = self._checkpoints_leases and lessor.has_checkpoints_due(now)
+        if lessor.may_have_expired(now) or lessor.unqueued or has_checkpoints:
             self._job.wake()
         if checks_left > 1:
             self._timer.call_later(self._interval_s, partial(self._check, ticked_at, checks_left - 1))

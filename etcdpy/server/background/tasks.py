@@ -2,14 +2,19 @@
 
 The tasks are implemented in the other modules of this package. Tasks whose work grows with the amount of data
 run as scheduler jobs (`server.scheduler`).
+
+Only the tasks whose timing clients can see run at every tick. The others are *housekeeping*, which runs once
+a second on a quiet member. It runs at every tick during heavy writes, and while anything is unusual.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
+from etcdpy.raft.messages import Role
 from etcdpy.server.agreement.comparison import Comparison
 from etcdpy.server.agreement.copies import Copies
+from etcdpy.server.background.auto_compaction import SAMPLES_PER_CHECK
 from etcdpy.server.background.catch_up import CatchUp
 from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.background.compaction import Compactions
@@ -28,11 +33,20 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:
+    from etcdpy.config.settings import Config
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.force_flag import ForceFlag
     from etcdpy.server.member import Member
     from etcdpy.server.peers import Peers
-    from etcdpy.server.platform import Platform
+    from etcdpy.server.platform import Limits, Platform
+
+HOUSEKEEPING_S: Final = 1.0
+# After something unusual, housekeeping runs at every tick for this long, because more steps tend to follow.
+ALERT_S: Final = 2.0
+# A member is not quiet if it has written this much log since the last housekeeping.
+QUIET_BYTES_MAX: Final = 256 * 1024
+# Housekeeping runs at least this many times in each period that a flag sets for one of its tasks.
+RUNS_PER_PERIOD_MIN: Final = 5
 
 
 class LogObserver(Protocol):
@@ -49,7 +63,11 @@ class LogObserver(Protocol):
 
 
 class BackgroundTasks:
-    """The background tasks of one member."""
+    """The background tasks of one member.
+
+    Attributes:
+        has_changes: whether the backend may have changes that are not on disk yet.
+    """
 
     def __init__(
         self,
@@ -85,16 +103,59 @@ class BackgroundTasks:
             member, peers.calls, platform, where.snap_dir, where.wal_dir, self.comparison.standing
         )
         self.leases = LeaseExpiry(member, timer)
-        self._versions = VersionMonitor(member, peers.calls)
+        self._versions = VersionMonitor(member, peers.calls, peers.transport)
         self._snapshots = RaftSnapshots(
             member, storage, disk, self.transfers, platform.limits, self._log_compacting
         )
+        self.has_changes = True
+        self._log_metrics = storage.log_metrics
+        self._housekeeping_s = _housekeeping_interval_s(member.config, platform.limits)
+        self._housekeeping_at = self._alert_until = 0.0
+        # The bytes written to the WAL, and the applied index, at the last housekeeping.
+        self._written_bytes = self._applied_index = 0
 
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once per heartbeat interval."""
         member = self._member
+        is_leader = member.node.role is Role.LEADER
+        if is_leader or self.copies.stuck_ticks:
+            self.copies.tick()
+        if self._is_unusual():
+            self._alert_until = now + ALERT_S
+        if now >= self._housekeeping_at or now < self._alert_until:
+            self._keep_house(now)
+        state = member.state
+        if not state.damage.is_healthy and not state.damage.applies_entries:
+            return
+        self.leases.tick(now)
+        entry = state.extension.due_entry(now) if is_leader else None
+        if entry is not None:
+            member.propose_entry(entry, ignore_result, as_leader=True)
+        self.watch_delivery.tick(now)
+        if self.observer is not None:
+            self.observer.tick(now)
+        if self.has_changes:
+            self._maybe_flush(now)
+
+    def _is_unusual(self) -> bool:
+        """Return whether a housekeeping task may have to react sooner than in a second."""
+        member, state = self._member, self._member.state
+        return (
+            not state.damage.is_healthy
+            or bool(state.damage.opponents or state.alarms.active)
+            or not self.publishing.is_published
+            or state.backend.lack_of_room is not None
+            or self.space.volumes.writable_bytes is not None
+            or self._log_metrics.written_bytes > self._written_bytes + QUIET_BYTES_MAX
+            or (not state.quota.fits_any_request and member.applied_index != self._applied_index)
+        )
+
+    def _keep_house(self, now: float) -> None:
+        member = self._member
+        self._housekeeping_at = now + self._housekeeping_s
+        self._written_bytes, self._applied_index = self._log_metrics.written_bytes, member.applied_index
+        self.has_changes = True
         self.comparison.tick(now)
-        self.copies.tick()
         self.repair.tick(now)
         member.history.tick(now)
         if not member.state.damage.applies_entries:
@@ -103,23 +164,22 @@ class BackgroundTasks:
         self.force_flag.tick(now, len(member.state.membership))
         self._versions.tick(now)
         self.corruption.tick(now)
-        self.leases.tick(now)
         self.compactions.tick(now)
-        entry = member.state.extension.due_entry(now) if member.is_leader else None
-        if entry is not None:
-            member.propose_entry(entry, ignore_result, as_leader=True)
-        self.watch_delivery.tick(now)
         member.state.quota.refresh()
         self.space.tick(now)
         self._snapshots.evict_old_entries(now)
         if self.space.volumes.needs_log_trimmed:
             self._snapshots.trim_log()
-        if self.observer is not None:
-            self.observer.tick(now)
-        self._maybe_flush(now)
+        backend = member.state.backend
+        if member.state.store.compactor.is_pending or backend.is_defragmenting:
+            self._alert_until = now + ALERT_S
+        if now >= self._alert_until:
+            self._maybe_flush(now)
+            self.has_changes = backend.is_flushing or backend.pending_operations > 0
 
     def entries_applied(self) -> None:
         """Run the tasks that depend on applied entries. Called after each batch."""
+        self.has_changes = True
         if not self.publishing.is_published:
             # Publish right after a new leader's first entry, because clients are waiting.
             self.publishing.maybe_publish()
@@ -129,9 +189,11 @@ class BackgroundTasks:
         self._snapshots.maybe_snapshot()
         if self._member.state.store.compactor.is_pending:
             self.compactions.resume()
+            self._housekeeping_at = 0.0
 
     def leader_found(self) -> None:
         """Schedule the publication of this member's attributes, which server startup is waiting for."""
+        self._alert_until = self._member.clock() + ALERT_S
         if not self.publishing.is_published:
             self.call_later(0, self._publish_soon)
 
@@ -164,3 +226,15 @@ class BackgroundTasks:
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
             backend.flush()
+
+
+def _housekeeping_interval_s(config: Config, limits: Limits) -> float:
+    """Return `HOUSEKEEPING_S`, or less if the settings ask for a task to run at short intervals."""
+    periods_s = [config.corrupt_check_time_s, config.downgrade_check_time_s]
+    if config.features["CompactHashCheck"]:
+        periods_s.append(config.compact_hash_check_time_s)
+    if config.auto_compaction_mode == "periodic":
+        periods_s.append(config.compaction_retention / SAMPLES_PER_CHECK)
+    intervals_s = [period_s / RUNS_PER_PERIOD_MIN for period_s in periods_s]
+    intervals_s += [HOUSEKEEPING_S * limits.maintenance_time_scale, limits.log_age_s]
+    return min(interval_s for interval_s in intervals_s if interval_s > 0)

@@ -103,7 +103,7 @@ class Repair:
         return len(self._log.recent())
 
     def tick(self, now: float) -> None:
-        """Take the next step of a repair. Called once per heartbeat interval."""
+        """Take the next step of a repair. Called at each housekeeping."""
         member = self._member
         if now >= self._space_check_at:
             self._space_check_at = now + SPACE_CHECK_S

@@ -420,6 +420,7 @@ class Process:
         machine, runtime = self.machine, self.runtime
         self.peers = peers = PeerPort(self.peer_api, self.member, self.world.log)
         runtime.connect(self, CheckedSender(self), peers)
+        runtime.ticker.riders.append(peers.transport.periodic)
         self.api = runtime.api
 
         async def start() -> None:
