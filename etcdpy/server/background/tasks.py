@@ -131,7 +131,8 @@ class BackgroundTasks:
         entry = state.extension.due_entry(now) if is_leader else None
         if entry is not None:
             member.propose_entry(entry, ignore_result, as_leader=True)
-        self.watch_delivery.tick(now)
+        if state.hub.needs_ticks:
+            self.watch_delivery.tick(now)
         if self.observer is not None:
             self.observer.tick(now)
         if self.has_changes:

@@ -144,6 +144,11 @@ class WatchHub:
         return len(self._watchers.arrivals) + sum(map(len, self._watchers.victims.values()))
 
     @property
+    def needs_ticks(self) -> bool:
+        """Whether `tick` may have anything to do."""
+        return len(self._stream_timers) > 0 or self._watchers.synced.has_empty_groups
+
+    @property
     def streams(self) -> int:
         """The number of open streams."""
         return len(self._stream_timers)

@@ -81,6 +81,10 @@ class WatcherIndex:
         if not group.watchers:
             self._empty[watcher.group_key] = None
 
+    @property
+    def has_empty_groups(self) -> bool:
+        return bool(self._empty)
+
     def sweep(self, groups_max: int) -> None:
         """Remove some of the groups that have no watchers."""
         for _ in range(min(groups_max, len(self._empty))):
