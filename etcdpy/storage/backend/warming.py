@@ -21,6 +21,8 @@ CHUNK_BYTES: Final = 4 << 20
 # `wait` returns early once this many consecutive chunks were already in the page cache.
 CACHED_CHUNKS_MIN: Final = 16
 CHECK_INTERVAL_S: Final = 0.2
+# The interval after a check that has found no fault. Each check wakes an otherwise idle process.
+QUIET_INTERVAL_S: Final = 1.0
 # The file is warmed again if there are more major page faults than this between two checks. A scan of a cold
 # file exceeds this limit even on a rotating disk.
 FAULTS_MAX: Final = 16
@@ -78,8 +80,11 @@ class Warmer:
         self._read_file()
         self._warm.set()
         faults = _usage().ru_majflt
-        while not self._stopped.wait(CHECK_INTERVAL_S) and self._fits():
-            if _usage().ru_majflt - faults > FAULTS_MAX:
+        interval_s = CHECK_INTERVAL_S
+        while not self._stopped.wait(interval_s) and self._fits():
+            new_faults = _usage().ru_majflt - faults
+            interval_s = CHECK_INTERVAL_S if new_faults else QUIET_INTERVAL_S
+            if new_faults > FAULTS_MAX:
                 began = monotonic()
                 self._read_file()
                 self._stopped.wait(PAUSE_RATIO * (monotonic() - began))
