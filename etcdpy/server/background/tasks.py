@@ -146,6 +146,7 @@ class BackgroundTasks:
             or bool(state.damage.opponents or state.alarms.active)
             or not self.publishing.is_published
             or state.backend.lack_of_room is not None
+            or state.backend.is_defragmenting
             or self.space.volumes.writable_bytes is not None
             or self._log_metrics.written_bytes > self._written_bytes + QUIET_BYTES_MAX
             or (not state.quota.fits_any_request and member.applied_index != self._applied_index)
@@ -171,11 +172,11 @@ class BackgroundTasks:
         self._snapshots.evict_old_entries(now)
         if self.space.volumes.needs_log_trimmed:
             self._snapshots.trim_log()
-        backend = member.state.backend
-        if member.state.store.compactor.is_pending or backend.is_defragmenting:
+        if member.state.store.compactor.is_pending:
             self._alert_until = now + ALERT_S
         if now >= self._alert_until:
             self._maybe_flush(now)
+            backend = member.state.backend
             self.has_changes = backend.is_flushing or backend.pending_operations > 0
 
     def entries_applied(self) -> None:
