@@ -155,7 +155,7 @@ class RaftLoop:
         node.tick()
         member.inbox.pending.expire(now, self._lost.timeout_error)
         # After a sleep the CPU's caches are cold, so even a call that does nothing is worth avoiding.
-        if self._lost.terms and self._lost.terms[0].number < member.applied_term:
+        if self._lost.terms:
             self._lost.check()
         if self._forwarded.held:
             self._forwarded.expire()

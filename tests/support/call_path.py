@@ -24,7 +24,9 @@ from etcdpy.client import Client
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
+from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.ticker import Ticker
 from etcdpy.testing.cluster import Cluster
 from tests.support.waiting import wait_until
 
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
 PACKAGE = str(Path(etcdpy.__file__).parent) + os.sep
 REPETITIONS = 9
 RUN_CALLBACK = asyncio.Handle._run.__code__  # the event loop calls every callback with it
+# The work of timers that a message can start too.
+PERIODIC = (Ticker._run_due.__code__, PeriodicActions._run.__code__)
 PUT = pb.PutRequest(key=b"k", value=b"v").SerializeToString()
 RANGE = pb.RangeRequest(key=b"k").SerializeToString()
 
@@ -64,9 +68,8 @@ class CallPath:
     def _record(self, frame: FrameType, event: str, _: Any) -> None:
         code = frame.f_code
         if event == "call":
-            if self._ignored_depth or (
-                code is RUN_CALLBACK and isinstance(frame.f_locals["self"], asyncio.TimerHandle)
-            ):
+            is_timer = code is RUN_CALLBACK and isinstance(frame.f_locals["self"], asyncio.TimerHandle)
+            if self._ignored_depth or is_timer or code in PERIODIC:
                 self._ignored_depth += 1
             elif code.co_filename.startswith(PACKAGE):
                 self.calls.append((code.co_filename.removeprefix(PACKAGE), code.co_qualname))

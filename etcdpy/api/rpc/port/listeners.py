@@ -196,7 +196,7 @@ class Listeners:
     async def start_metrics(self) -> None:
         """Start serving health and metrics, which must work even if the member never becomes ready."""
         await start_listeners(self._metrics_servers)
-        self._ticks = self.periodic.every(TICK_S, self._tick)
+        self._ticks = self.every(TICK_S, self._tick)
 
     def _tick(self) -> None:
         assert self._ticks is not None, "the port has not started"
@@ -213,9 +213,9 @@ class Listeners:
             await self.start_metrics()
         self.every(self._config.election_timeout_ms / 1000, self._router.run_checks)
 
-    def every(self, interval_s: float, action: Callable[[], None]) -> None:
+    def every(self, interval_s: float, action: Callable[[], None]) -> Periodic:
         """Call `action` every `interval_s` seconds, until `stop`."""
-        self.periodic.every(interval_s, action)
+        return self.periodic.every(interval_s, action)
 
     async def stop(self) -> None:
         """Refuse new RPCs, give running ones `STOP_GRACE_S` to finish, then abort the rest."""
