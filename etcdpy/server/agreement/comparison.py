@@ -82,7 +82,7 @@ class Comparison:
         return self.trail
 
     def tick(self, now: float) -> None:
-        """Begin the comparisons that are due. Called at each housekeeping."""
+        """Begin the comparisons that are due. Called once per heartbeat interval."""
         if self._member.state.damage.opponents:
             self.standing.update()  # so that a finding is stored at once
         if now < self._poll_at:

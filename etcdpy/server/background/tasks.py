@@ -118,6 +118,7 @@ class BackgroundTasks:
         """Run the periodic tasks. Called once per heartbeat interval."""
         member = self._member
         is_leader = member.node.role is Role.LEADER
+        self.comparison.tick(now)  # it keeps its own pace, which housekeeping would slow down
         if is_leader or self.copies.stuck_ticks:
             self.copies.tick()
         if self._is_unusual():
@@ -143,8 +144,9 @@ class BackgroundTasks:
         member, state = self._member, self._member.state
         return (
             not state.damage.is_healthy
-            or bool(state.damage.opponents or state.alarms.active)
+            or bool(state.alarms.active)
             or not self.publishing.is_published
+            or state.membership.cluster_version is None
             or state.backend.lack_of_room is not None
             or state.backend.is_defragmenting
             or self.space.volumes.writable_bytes is not None
@@ -157,7 +159,6 @@ class BackgroundTasks:
         self._housekeeping_at = now + self._housekeeping_s
         self._written_bytes, self._applied_index = self._log_metrics.written_bytes, member.applied_index
         self.has_changes = True
-        self.comparison.tick(now)
         self.repair.tick(now)
         member.history.tick(now)
         if not member.state.damage.applies_entries:
