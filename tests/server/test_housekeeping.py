@@ -83,3 +83,15 @@ def test_only_silent_streams_get_link_heartbeats_and_none_is_dropped(cluster, mo
     assert len(silent) >= 8
     assert max(later - earlier for earlier, later in pairwise(silent)) == pytest.approx(READ_TIMEOUT_S / 3)
     assert leader.peers.transport.metrics.peer(follower_id).disconnects == 0
+
+
+def test_light_writes_are_compared_every_two_seconds(cluster, monkeypatch):
+    comparison = cluster.leader().runtime.background.comparison
+    questions = []
+    monkeypatch.setattr(comparison, "_poll", lambda *_, **__: questions.append(cluster.clock.now))
+    for _ in range(24):
+        cluster.propose(cluster.leader(), "put", pb.PutRequest(key=b"k"))
+        cluster.run_for(0.3)
+    pauses = [later - earlier for earlier, later in pairwise(questions) if later > earlier][1:]
+    assert len(pauses) >= 2
+    assert pauses == pytest.approx([2.1] * len(pauses), abs=0.15)

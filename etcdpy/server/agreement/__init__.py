@@ -3,7 +3,7 @@
 A member cannot see all of its own faults: after a stale page, bad memory or a bug it writes wrong records
 with right checksums. Nothing of a comparison goes into the Raft log.
 
-    trail         the revision and a running digest after each applied entry; these are compared every second
+    trail         the revision and a running digest after each applied entry; compared every second or two
     sum_scans     a digest of all stored checksums, for what was applied before a start or a snapshot
     hashes        HashKV, for etcd, for earlier releases, and where the checksums cannot be compared
     comparison    the task that runs these comparisons; `peer` has its state for each peer

@@ -8,6 +8,8 @@ still equal.
 
 Marks cover what a member has applied, not what has reached its file. So the same question also compares the
 stored checksums of the new revisions. Under load that waits for a quieter time.
+
+Under light but steady writes, and while nothing is in doubt, every second one of these questions is left out.
 """
 
 from __future__ import annotations
@@ -71,6 +73,7 @@ class Comparison:
         self._gatherings: list[Gathering] = []
         self._poll_at = 0.0
         self._polled_index = 0
+        self._has_just_polled = False  # whether the last interval has compared new entries
         self._is_comparing_whole = False
 
     def begin_epoch(self) -> Trail:
@@ -95,8 +98,15 @@ class Comparison:
         if due and not self._is_comparing_whole:
             self._is_comparing_whole = True
             self.compare_whole(due, partial(self._pause_whole, due), uses_hashes=is_in_doubt)
-        is_quiet = self.trail.applied - self._polled_index <= QUIET_ENTRIES_MAX
-        self._polled_index = self.trail.applied
+        new_entries = self.trail.applied - self._polled_index
+        is_quiet, self._polled_index = new_entries <= QUIET_ENTRIES_MAX, self.trail.applied
+        is_settled = not is_in_doubt and not self._member.state.damage.opponents
+        is_routine = new_entries > 0 and is_quiet and is_settled
+        # At a quiet pace, a question in each second would take a twentieth of the members' CPU time.
+        is_left_out = is_routine and self._has_just_polled
+        self._has_just_polled = is_routine and not is_left_out
+        if is_left_out:
+            return
         for peer in peers:
             if not peer.is_foreign and self._member.state.damage.has_file:
                 self._poll(peer, now, is_in_doubt=is_in_doubt, is_quiet=is_quiet)
