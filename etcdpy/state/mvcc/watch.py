@@ -146,7 +146,7 @@ class WatchHub:
     @property
     def needs_ticks(self) -> bool:
         """Whether `tick` may have anything to do."""
-        return len(self._stream_timers) > 0 or self._watchers.synced.has_empty_groups
+        return len(self._stream_timers) > 0 or self._watchers.synced.has_groups
 
     @property
     def streams(self) -> int:

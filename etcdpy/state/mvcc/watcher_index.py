@@ -82,8 +82,9 @@ class WatcherIndex:
             self._empty[watcher.group_key] = None
 
     @property
-    def has_empty_groups(self) -> bool:
-        return bool(self._empty)
+    def has_groups(self) -> bool:
+        """Whether there are any watchers, or groups that `sweep` has yet to remove."""
+        return bool(self._by_group_key)
 
     def sweep(self, groups_max: int) -> None:
         """Remove some of the groups that have no watchers."""
