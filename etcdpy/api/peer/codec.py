@@ -113,7 +113,10 @@ class _Input:
 
     def take_number(self) -> int | None:
         """Consume a uint64, or return None if it is incomplete."""
-        return read_u64(self.take(8), 0) if self.has(8) else None
+        if self._position + 8 > len(self._data) and not self.has(8):
+            return None
+        self._position += 8
+        return read_u64(self._data, self._position - 8)
 
     def take_field(self) -> bytes | None:
         """Consume a length-prefixed field, or return None if it is incomplete."""

@@ -35,7 +35,7 @@ class StreamWriter:
         self._transport = transport
         self._encoder = encoder
         self._frames: list[bytes] = []
-        self._frame_bytes = 0
+        self.frame_bytes = 0  # queued until `flush`
         self._written = 0
         self._written_at_check = 0
         # Total bytes written to the socket, and the time when that total last grew.
@@ -53,16 +53,16 @@ class StreamWriter:
             return False
         frame = self._encoder.encode(message)
         self._frames.append(frame)
-        self._frame_bytes += len(frame)
-        if self._frame_bytes >= CHUNK_BYTES:
+        self.frame_bytes += len(frame)
+        if self.frame_bytes >= CHUNK_BYTES:
             self.flush()
         return True
 
     def flush(self) -> None:
         """Write the queued messages as one chunk."""
         if self._frames:
-            frames, size = self._frames, self._frame_bytes
-            self._frames, self._frame_bytes = [], 0
+            frames, size = self._frames, self.frame_bytes
+            self._frames, self.frame_bytes = [], 0
             self._write_chunk(frames, size)
 
     def keep_alive(self) -> None:
@@ -136,16 +136,17 @@ def write_messages(
     Args:
         on_dropped: called for each message whose stream is full because the peer reads too slowly.
     """
-    general = open_writer(writers, MESSAGE_STREAM)
     rest = []
     for message in messages:
-        writer = (open_writer(writers, APP_STREAM) or general) if message.type is MessageType.APP else general
+        writer = open_writer(writers, APP_STREAM) if message.type is MessageType.APP else None
+        writer = writer or open_writer(writers, MESSAGE_STREAM)
         if writer is None or message.type is MessageType.SNAP:
             rest.append(message)
         elif not writer.add(message):
             on_dropped()
     for used in writers.values():
-        used.flush()
+        if used.frame_bytes:
+            used.flush()
     return rest
 
 
