@@ -44,14 +44,15 @@ if TYPE_CHECKING:
 
     from etcdpy.state.auth import Tokens
 
+CATCHUP_ENTRIES_DEFAULT = 5_000
+OLD_CATCHUP_FLAG = "experimental-snapshot-catchup-entries"
 # Defaults that are used when a setting is zero or an empty string.
 DEFAULTS_FOR_ZERO: Mapping[str, float | str] = {
     "auto_compaction_retention": "0",
     "log_format": "json",
     "max_concurrent_streams": 2**32 - 1,
     "snapshot_count": 10_000,
-    "snapshot_catchup_entries": 5_000,
-    "backend_batch_interval_s": 0.1,
+    "snapshot_catchup_entries": CATCHUP_ENTRIES_DEFAULT,
     "backend_batch_limit": 10_000,
     "compaction_batch_limit": 1_000,
     "watch_progress_notify_interval_s": 600.0,
@@ -157,6 +158,12 @@ class Config(
             return self.enable_console
         urls = self.listen_client_http_urls or self.listen_client_urls
         return self.enable_grpc_gateway and any(url.is_local for url in urls)
+
+    @property
+    def has_catchup_entries(self) -> bool:
+        """Whether the user specified `--snapshot-catchup-entries`, or more entries than its default."""
+        is_given = self.is_set("snapshot-catchup-entries") or OLD_CATCHUP_FLAG in self.explicit
+        return is_given or self.snapshot_catchup_entries > CATCHUP_ENTRIES_DEFAULT
 
     @property
     def election_ticks(self) -> int:

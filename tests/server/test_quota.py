@@ -46,6 +46,14 @@ def test_refresh_looks_up_the_size() -> None:
     assert not quota.fits(DecodedPut(b"k", b"", 0))
 
 
+def test_a_burst_cannot_pass_the_limit_between_two_refreshes() -> None:
+    sizes = [0]
+    quota = Quota(10_000, lambda: sizes[0])
+    while sizes[0] < 20_000 and quota.fits(DecodedPut(b"k", bytes(743), 0)):
+        sizes[0] += 1000
+    assert sizes[0] == 9000
+
+
 def test_size_is_looked_up_again_before_a_request_is_refused() -> None:
     sizes = [5000]
     quota = Quota(1000, lambda: sizes[0])

@@ -19,13 +19,15 @@ if TYPE_CHECKING:
 
 KEY_OVERHEAD_BYTES: Final = 256
 LEASE_OVERHEAD_BYTES: Final = 64
+# In bbolt's pages, a record takes at most about this multiple of its estimate.
+PADDING_FACTOR_MAX: Final = 2
 QUOTA_BYTES_DEFAULT: Final = 2 * 1024**3
 # Upper bound on the size of any request. Size estimates are skipped while the free quota exceeds this.
 REQUEST_BYTES_MAX: Final = 512 * 1024**2
 
 
 class Quota:
-    """The quota of one backend. `refresh` updates the cached backend size a few times per second.
+    """The quota of one backend. `refresh` updates the cached backend size, which includes unflushed records.
 
     Attributes:
         limit_bytes: negative for no quota. Passing 0 to the constructor selects etcd's default of 2 GiB.
@@ -47,11 +49,15 @@ class Quota:
         if self.fits_any_request:
             return True
         size = estimate_size(request)
-        if size == 0 or self._size + size < self.limit_bytes:
+        # Assume the worst until the next refresh. Otherwise a burst would be checked against one old size.
+        self._size += PADDING_FACTOR_MAX * size
+        if size == 0 or self._size < self.limit_bytes:
             return True
-        # The cached size may predate a defragmentation. Refresh it before rejecting and raising an alarm.
+        # Only the current size may reject a request and raise an alarm.
         self.refresh()
-        return self._size + size < self.limit_bytes
+        fits = self._size + size < self.limit_bytes
+        self._size += PADDING_FACTOR_MAX * size
+        return fits
 
 
 def estimate_size(request: SizedRequest) -> int:

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 # While space is ample, the volumes are measured only after this time, or this growth of the log.
 QUIET_MEASURE_S = 1.0
 QUIET_MEASURE_BYTES = 1 << 20
+# With less room than this in the quota or on a volume, flushes are not put off. The size of unflushed changes
+# is partly estimated, and a small flush is more likely to fit into the spare file.
+SHORT_BYTES = 8 << 20
 
 
 class Space:
@@ -60,6 +63,7 @@ class Space:
         if now >= self._measure_at or written >= self._measure_at_bytes or not self._is_ample():
             self._measure_at, self._measure_at_bytes = now + QUIET_MEASURE_S, written + QUIET_MEASURE_BYTES
             self.volumes.tick(now)
+            self._member.state.backend.is_space_short = self._is_short()
         self.allowance.tick()
         self._clearing.tick(now)
         if self._compaction is not None:
@@ -72,6 +76,11 @@ class Space:
         state = self._member.state
         is_alarmed = bool(state.alarms.active) or state.backend.lack_of_room is not None
         return self.volumes.writable_bytes is None and not is_alarmed and not state.backend.is_defragmenting
+
+    def _is_short(self) -> bool:
+        state, writable = self._member.state, self.volumes.writable_bytes
+        is_near_quota = 0 < state.quota.limit_bytes < state.backend.quota_bytes + SHORT_BYTES
+        return is_near_quota or (writable is not None and writable < SHORT_BYTES)
 
     def report(self) -> SpaceReport:
         """Return this member's space report for its peers."""

@@ -15,6 +15,7 @@ from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError
 from etcdpy.storage.backend.deletion import freed_in_background, start_deletion
 from etcdpy.storage.backend.environment import MAP_BYTES_MIN, Database, readers_of, remove_file
 from etcdpy.storage.backend.errors import damaged
+from etcdpy.storage.backend.flush_schedule import INTERVAL_S, SMALL_BATCH_WAIT_S
 from etcdpy.storage.backend.residency import Residency
 from etcdpy.storage.backend.structure import check_structure
 
@@ -70,7 +71,8 @@ class DatabaseFiles:
         backend = Backend.open(
             self.path,
             call_soon=self._call_soon,
-            batch_interval_s=config.backend_batch_interval_s,
+            batch_interval_s=config.backend_batch_interval_s or INTERVAL_S,
+            small_batch_wait_s=0.0 if config.backend_batch_interval_s else SMALL_BATCH_WAIT_S,
             batch_operations_max=config.backend_batch_limit,
             sync=not config.unsafe_no_fsync,
             metrics=metrics,

@@ -33,7 +33,7 @@ Read `layers` first, then `backend`.
     outlines        the sizes of records, without reading their values
     long_keys       keys beyond LMDB's limit of 511 bytes
     checksums       checks of records and small buckets; `seal` stores what they need
-    tally           the size that counts toward the quota
+    tally           the size that counts toward the quota; `unflushed_size` adds the records in memory
     defragment      copying into a dense file while writes continue
     deletion        freeing a large file without stalling the disk
     budget          the rows, bytes and disk wait after which a step ends

@@ -40,7 +40,13 @@ from etcdpy.storage.backend.errors import (
 from etcdpy.storage.backend.fetching import Fetcher, Lookups, Queue
 from etcdpy.storage.backend.file_check import BadPages, PageFile
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
-from etcdpy.storage.backend.flush_schedule import OPERATIONS_MAX, FlushQueue, FlushSchedule
+from etcdpy.storage.backend.flush_schedule import (
+    INTERVAL_S,
+    OPERATIONS_MAX,
+    SMALL_BATCH_BYTES,
+    FlushQueue,
+    FlushSchedule,
+)
 from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.lookups import fetch_free_list, fetch_table_part
@@ -48,11 +54,13 @@ from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.structure import FREE_TREE, TableCheck, check_free_pages
 from etcdpy.storage.backend.transaction import Transaction
+from etcdpy.storage.backend.unflushed_size import UnflushedSize
 from etcdpy.storage.backend.volume import Spare
 
 CallSoon = Callable[[Callable[[], None]], object]
 # Leaves per step of `check_table_pages`. Each may lead to a hundred pages of large values.
 CHECKED_LEAVES: Final = 8
+_META: Final = Bucket.META.value
 
 
 class Backend(Layers):
@@ -60,9 +68,8 @@ class Backend(Layers):
 
     Attributes:
         database: the current file. Internal to this package.
-        size_bytes: size of the file. Like the other sizes, it excludes unflushed changes.
-        quota_bytes: the size that counts toward the quota (see `Tally`). Only a defragmentation lowers it.
-        live_bytes: the part of `quota_bytes` that holds data, including uncompacted history.
+        size_bytes: size of the file, without unflushed changes.
+        is_space_short: whether the quota or the volume is nearly full. Small batches then do not wait.
         waits_for_room: whether a background flush waits for free space on a full disk instead of failing.
         lack_of_room: the error of a flush that is waiting for free space, or None.
     """
@@ -78,6 +85,7 @@ class Backend(Layers):
         call_soon: CallSoon | None,
         on_failure: Callable[[BackendError], None],
         metrics: BackendMetrics | None = None,
+        small_batch_wait_s: float = 0.0,
     ) -> None:
         self.database = Database(path, map_bytes, sync=sync)
         try:
@@ -92,8 +100,10 @@ class Backend(Layers):
         """The error that has stopped all writes, or None."""
         self._closed = False
         self._flushes = FlushQueue()
+        self._is_batch_waiting = False  # whether the open batch was due, but small
         self._spare = Spare(path.parent)
         self.waits_for_room = False
+        self.is_space_short = False
         self.lack_of_room: VolumeFull | None = None
         self.flushed_batches = 0
         """Number of batches flushed so far."""
@@ -107,7 +117,9 @@ class Backend(Layers):
         except (BackendCorrupt, lmdb.Error):
             self._close_database()
             raise
-        self._schedule = FlushSchedule(batch_interval_s, batch_operations_max, self.consistent_index)
+        self._schedule = FlushSchedule(
+            batch_interval_s, small_batch_wait_s, batch_operations_max, self.consistent_index
+        )
         self._committer = None if call_soon is None else Committer(call_soon)
         self._fetcher = None if call_soon is None else Fetcher(call_soon)
         self._defragmenter = Defragmenter(path, map_bytes, self._committer)
@@ -117,13 +129,14 @@ class Backend(Layers):
         cls,
         path: Path,
         *,
-        batch_interval_s: float = 0.1,
+        batch_interval_s: float = INTERVAL_S,
         batch_operations_max: int = 10_000,
         map_bytes: int = MAP_BYTES,
         sync: bool = True,
         call_soon: CallSoon | None = None,
         on_failure: Callable[[BackendError], None] = ignore,
         metrics: BackendMetrics | None = None,
+        small_batch_wait_s: float = 0.0,
     ) -> Self:
         """Open or create the database file.
 
@@ -133,6 +146,7 @@ class Backend(Layers):
             call_soon: schedules a callback on the event loop thread. Without it there is no committer thread,
                 and `flush` is synchronous.
             on_failure: called when an error stops all writes.
+            small_batch_wait_s: how long a small batch may wait, if that is more than `batch_interval_s`.
         """
         with explained(path):
             return cls(
@@ -144,6 +158,7 @@ class Backend(Layers):
                 call_soon=call_soon,
                 on_failure=on_failure,
                 metrics=metrics,
+                small_batch_wait_s=small_batch_wait_s,
             )
 
     def close(self) -> None:
@@ -216,7 +231,7 @@ class Backend(Layers):
         return self._flushes.is_active
 
     def should_flush(self, now: float) -> bool:
-        """Whether a flush is due, because enough operations are pending or the interval has passed.
+        """Whether a flush is due, because enough changes are pending or they have waited long enough.
 
         No flush is due if nothing has changed. After True, the caller must flush: the interval has restarted.
         """
@@ -225,7 +240,21 @@ class Backend(Layers):
         operations = self._open.shelved  # inlines `Batch.operations`
         for values in self._open.values:
             operations += len(values)
-        return self._schedule.is_due(now, operations, self.consistent_index)
+        if self._schedule.is_due(now, operations, self.consistent_index):
+            self._is_batch_waiting = self._may_wait(now)
+            is_due = not self._is_batch_waiting
+        else:
+            # A compaction begins with a change of META. If it removed waiting records before their flush,
+            # `quota_bytes` would fall without a defragmentation.
+            is_due = self._is_batch_waiting and bool(self._open.values[_META])
+        if is_due:
+            self._schedule.record_flush(now)
+        return is_due
+
+    def _may_wait(self, now: float) -> bool:
+        if self.is_space_short or not self._schedule.may_wait(now, self._open, self.consistent_index):
+            return False
+        return self._count_unflushed().added_bytes < SMALL_BATCH_BYTES
 
     def flush(self, done: Done = ignore) -> None:
         """Write all pending changes in the committer thread.
@@ -263,7 +292,9 @@ class Backend(Layers):
 
         def flushed(error: BackendError | None) -> None:
             if error is not None and error is self.lack_of_room:
+                self._count_unflushed()
                 self._frozen.extend(self._open)
+                self._unflushed.skip(self._frozen)
                 self._frozen.seal(self.consistent_index, self.consistent_term)
                 self._open = Batch()
                 error = None
@@ -386,6 +417,7 @@ class Backend(Layers):
         self._open, self._frozen = Batch(), self._open
         self._frozen.seal(self.consistent_index, self.consistent_term)
         self._flushes.is_active = True
+        self._is_batch_waiting = False
 
     def _flushed(self, batch: Batch, done: Done, error: BackendError | None) -> None:
         """Handle the committer's result: finish the flush, call `done`, and start any queued flush."""
@@ -460,6 +492,22 @@ class Backend(Layers):
         return old
 
     # ---- size and views
+
+    @property
+    def quota_bytes(self) -> int:
+        """The size that counts toward the quota (see `Tally`). Only a defragmentation lowers it."""
+        tally = self._count_unflushed().tally
+        return max(tally.peak_bytes, tally.live_bytes)
+
+    @property
+    def live_bytes(self) -> int:
+        """The part of `quota_bytes` that holds data, including uncompacted history and unflushed records."""
+        return self._count_unflushed().tally.live_bytes
+
+    def _count_unflushed(self) -> UnflushedSize:
+        self._unflushed.count(self._frozen)
+        self._unflushed.count(self._open)
+        return self._unflushed
 
     @property
     def size_in_use_bytes(self) -> int:
@@ -550,8 +598,7 @@ class Backend(Layers):
 
     def _read_sizes(self) -> None:
         self.size_bytes = self.database.size_bytes
-        tally = self.database.tally
-        self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
+        self._unflushed = UnflushedSize(self.database.tally, self._frozen, self._open)
 
     def _stored_number(self, key: bytes) -> int:
         """Return the number stored under `key` in the META bucket, or 0 if the key is missing."""

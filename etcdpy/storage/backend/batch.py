@@ -132,7 +132,15 @@ class Overlay:
 class Batch:
     """Changes that one LMDB transaction will write."""
 
-    __slots__ = ("consistent_index", "consistent_term", "overlays", "shelved", "sums", "values")
+    __slots__ = (
+        "consistent_index",
+        "consistent_term",
+        "counted_changes",
+        "overlays",
+        "shelved",
+        "sums",
+        "values",
+    )
 
     def __init__(self) -> None:
         self.overlays = [Overlay() for _ in range(BUCKET_COUNT)]
@@ -142,6 +150,7 @@ class Batch:
         self.consistent_index = 0
         self.consistent_term = 0
         self.shelved = 0
+        self.counted_changes = 0  # the changes of the KEY bucket that `UnflushedSize` has seen
 
     @property
     def operations(self) -> int:

@@ -174,7 +174,7 @@ def test_compaction_retention_depends_on_the_mode(mode: str, text: str, retentio
 def test_zero_is_replaced_by_the_default() -> None:
     config = config_of("--snapshot-count=0", "--backend-batch-limit=0", "--backend-batch-interval=0")
     assert (config.snapshot_count, config.backend_batch_limit) == (10_000, 10_000)
-    assert config.backend_batch_interval_s == 0.1
+    assert config.backend_batch_interval_s == config_of().backend_batch_interval_s
 
 
 def test_initial_cluster_is_checked() -> None:
