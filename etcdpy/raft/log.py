@@ -8,6 +8,7 @@ only grow, except `stable` and `last_index`, which move back when a conflicting 
 While a snapshot from the leader is not yet saved, `applied` and `applying` are below `compacted_index`.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, takewhile
 from operator import attrgetter
@@ -18,6 +19,9 @@ from .errors import LogDiverged
 from .messages import Entry, Snapshot
 
 _ENCODED: Final = attrgetter("encoded")
+_TERM: Final = attrgetter("term")
+# The first index of this many compacted terms is remembered.
+COMPACTED_TERMS_MAX: Final = 64
 
 
 class Log:
@@ -25,6 +29,7 @@ class Log:
 
     __slots__ = (
         "_entries",
+        "_term_starts",
         "applied",
         "applying",
         "committed",
@@ -41,6 +46,7 @@ class Log:
         self.size_bytes = codec.encode_entries(self._entries)
         self.compacted_index = compacted_index
         self.compacted_term = compacted_term
+        self._term_starts: list[tuple[int, int]] = []  # (first index, term) of compacted entries
         self.last_index = compacted_index + len(self._entries)
         self.committed = self.applying = self.applied = compacted_index
         self.stable = self.last_index  # index of the last saved entry
@@ -117,11 +123,19 @@ class Log:
         while index > 0:
             found = self.term_at(index)
             if found is None:
-                return index, 0
+                return self._skip_compacted_terms(index, term), 0
             if found <= term:
                 return index, found
             index -= 1
         return 0, 0
+
+    def _skip_compacted_terms(self, index: int, term: int) -> int:
+        """Lower a compacted index until it is before the entries that are known to have a higher term."""
+        if index < self.compacted_index:
+            for first, started in self._term_starts:
+                if started > term:
+                    return min(index, first - 1)
+        return index
 
     # ---- changing entries
 
@@ -160,6 +174,7 @@ class Log:
         """Replace the whole log with a snapshot, which has to be saved next."""
         assert snapshot.index > self.committed, (snapshot.index, self.committed)
         self._remove(0, len(self._entries))
+        self._term_starts = []
         self.compacted_index, self.compacted_term = snapshot.index, snapshot.term
         self.last_index = self.committed = self.stable = snapshot.index
         self.pending_snapshot = snapshot
@@ -169,8 +184,18 @@ class Log:
         assert index <= self.applied, (index, self.applied)
         term = self.term_at(index)
         assert term is not None, (index, self.first_index, self.last_index)
+        self._note_terms_to(term)
         self._remove(0, index - self.compacted_index)
         self.compacted_index, self.compacted_term = index, term
+
+    def _note_terms_to(self, last_term: int) -> None:
+        """Remember where the terms after `compacted_term` start, up to `last_term`."""
+        term = self.compacted_term
+        while term < last_term:
+            position = bisect_right(self._entries, term, key=_TERM)
+            term = self._entries[position].term
+            self._term_starts.append((self.first_index + position, term))
+        del self._term_starts[:-COMPACTED_TERMS_MAX]
 
     def _remove(self, start: int, end: int) -> None:
         self.size_bytes -= sum(map(len, map(_ENCODED, self._entries[start:end])))

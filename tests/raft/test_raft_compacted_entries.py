@@ -56,3 +56,25 @@ def test_full_window_gets_one_empty_append_for_each_heartbeat():
     network.settle()
     assert send_compacted(network, log) == 1
     assert [message.entries for message in network.turn(1).messages] == [[]]
+
+
+def test_the_uncommitted_entries_of_a_former_leader_are_skipped_in_one_round_trip():
+    network = Network((1, 2, 3), has_compacted_entries=True, check_quorum=False)
+    network.elect(3)
+    network.isolate(3)
+    network.propose(3, *DATAS)
+    for leader in (2, 1):  # the second leader starts to probe at the end of its log
+        network.elect(leader)
+        network.propose(leader, *DATAS)
+    log = {entry.index: entry for entry in network.members[1].applied}
+    network.members[1].make_snapshot()
+    network[1].compact(network[1].applied)
+    network.heal()
+    network.tick(1)
+    network.settle()
+    rounds = 0
+    while network[3].commit < 2:
+        assert send_compacted(network, log)
+        network.settle()
+        rounds += 1
+    assert rounds <= 2
