@@ -49,6 +49,8 @@ class Limits:
     # value. Nothing is evicted from a small log.
     log_age_s: float = 60.0
     aging_log_bytes_min: int = MIB // 4
+    # About this much of the applied log stays in memory, if followers can catch up from the WAL.
+    applied_log_bytes: int = 4 * MIB
     # Multiplier for the wait times of automatic maintenance.
     maintenance_time_scale: float = 1.0
 

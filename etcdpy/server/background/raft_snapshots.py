@@ -1,4 +1,4 @@
-"""Writes Raft snapshots and removes the entries that they cover from the in-memory log."""
+"""Writes Raft snapshots, and removes entries from the in-memory log when they are covered or in the WAL."""
 
 from __future__ import annotations
 
@@ -20,9 +20,14 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import BackendError
 
 # When the in-memory log exceeds this size, a Raft snapshot is written and the log's older half is dropped.
+# Evicted entries count too.
 LOG_BYTES_MAX = 64 << 20
 # Size limit for the in-memory log while a connected follower still needs the older half of the log.
 LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
+# The log varies by this fraction around `Limits.applied_log_bytes`, so that entries are evicted in batches.
+EVICTION_SHARE = 0.25
+# For this long after the WAL was last trimmed, it does not count as a source for lagging followers.
+TRIMMED_S = 60.0
 
 
 class RaftSnapshots:
@@ -46,6 +51,15 @@ class RaftSnapshots:
         self._snapshot_at_bytes = LOG_BYTES_MAX
         self._limits = limits
         self._evict_at, self._evict_to = 0.0, 0
+        config = member.config
+        # With one segment, each snapshot may remove the latest entries from the WAL.
+        self._evicts_by_size = (
+            member.node.has_compacted_entries and not config.has_catchup_entries and config.max_wals != 1
+        )
+        self._eviction_bytes = int(EVICTION_SHARE * limits.applied_log_bytes)
+        self._large_log_bytes = self._evict_at_bytes = limits.applied_log_bytes + self._eviction_bytes
+        self._trimmed_until = 0.0
+        self._active_at: dict[int, float] = {}  # when each follower was last seen to respond
 
     def evict_old_entries(self, now: float) -> None:
         """Remove entries from memory that were applied at least `Limits.log_age_s` ago.
@@ -55,34 +69,64 @@ class RaftSnapshots:
         entries from its WAL.
         """
         member, node = self._member, self._member.node
-        if now < self._evict_at or node.applied != member.applied_index or node.has_unsaved_snapshot:
+        if node.applied != member.applied_index or node.has_unsaved_snapshot:
+            return
+        self._evict_by_size()  # a follower may have caught up since the last entry was applied
+        if now < self._evict_at:
             return
         end = min([self._evict_to, *(follower.match for follower in node.status().progress_by_id.values())])
         self._evict_at, self._evict_to = now + self._limits.log_age_s, min(node.applied, node.saved_index)
         is_large = node.log_bytes >= self._limits.aging_log_bytes_min
         if is_large and end >= node.first_index and node.has_compacted_entries:
-            self._register_snapshot()
-            size_before = node.log_bytes
-            self._compact(end)
-            # Evicted entries still fill the WAL, and a restart loads all entries after the saved snapshot.
-            self._snapshot_at_bytes -= size_before - node.log_bytes
+            self._evict(end)
+
+    def _evict_by_size(self) -> None:
+        """Shrink a large log to about `Limits.applied_log_bytes`.
+
+        A leader keeps what a connected follower lacks. Reading from the WAL may be slower than new writes, so
+        that follower might otherwise never catch up.
+        """
+        member, node = self._member, self._member.node
+        if self._evicts_by_size and node.log_bytes > self._large_log_bytes and self._may_evict():
+            end = min(node.applied, node.saved_index, self._replicated_index())
+            if end >= node.first_index:
+                kept_bytes = self._limits.applied_log_bytes - self._eviction_bytes
+                self._evict(min(end, node.find_compaction_index(kept_bytes)))
+        self._evict_at_bytes = max(self._large_log_bytes, member.node.log_bytes + self._eviction_bytes)
+
+    def _may_evict(self) -> bool:
+        member, now = self._member, self._member.clock()
+        if member.node.has_unsaved_snapshot or not member.state.damage.applies_entries:
+            return False
+        return now >= self._trimmed_until and not self._transfers.needs_log(now)
+
+    def _evict(self, end: int) -> None:
+        node = self._member.node
+        self._register_snapshot()
+        size_before = node.log_bytes
+        self._compact(end)
+        # Evicted entries still fill the WAL, and a restart loads all entries after the saved snapshot.
+        self._snapshot_at_bytes -= size_before - node.log_bytes
 
     def maybe_snapshot(self) -> None:
         """Start a snapshot if enough entries or bytes have been applied since the last snapshot.
+
+        Also evict entries if the log has grown large.
 
         Call this only after reporting all applied entries to Raft. It does nothing while a snapshot from the
         leader is unsaved, because Raft would return the leader's snapshot instead of creating a new one.
         Saving the leader's snapshot here would release the log before that snapshot is known to be committed.
         """
-        if self._is_snapshotting:
-            return
         member = self._member
+        log_bytes = member.node.log_bytes
         behind = member.applied_index - self._storage.snapshot_index
         is_due = behind > member.config.snapshot_count or (
-            behind > 0 and (member.node.log_bytes > self._snapshot_at_bytes or self._is_wanted_for_space)
+            behind > 0 and (log_bytes > self._snapshot_at_bytes or self._is_wanted_for_space)
         )
-        if is_due and not member.node.has_unsaved_snapshot:
+        if is_due and not self._is_snapshotting and not member.node.has_unsaved_snapshot:
             self._snapshot()
+        elif log_bytes > self._evict_at_bytes:
+            self._evict_by_size()
 
     def trim_log(self) -> None:
         """Remove old WAL segments earlier than `--max-wals` would, because disk space is low.
@@ -91,6 +135,7 @@ class RaftSnapshots:
         that would free a segment. Followers that need the removed entries get a database snapshot instead.
         """
         member, storage = self._member, self._storage
+        self._trimmed_until = member.clock() + TRIMMED_S
         job = None if self._is_trimming else storage.trim_job()
         if job is not None:
             self._is_trimming = True
@@ -152,7 +197,9 @@ class RaftSnapshots:
         if self._disk.submit(self._storage.snapshot_job(snapshot, skipped), written):
             written(None)
         self._compact_log(index)
-        self._snapshot_at_bytes = max(LOG_BYTES_MAX, member.node.log_bytes + LOG_BYTES_MAX // 2)
+        # A start loads all entries after the snapshot, so a small log must not make snapshots rarer.
+        bytes_min = 0 if self._evicts_by_size else LOG_BYTES_MAX
+        self._snapshot_at_bytes = max(bytes_min, member.node.log_bytes + LOG_BYTES_MAX // 2)
 
     def _compact_log(self, covered: int) -> None:
         """Drop the in-memory entries covered by the snapshot at `covered`, except the most recent ones.
@@ -174,13 +221,14 @@ class RaftSnapshots:
 
     def _replicated_index(self) -> int:
         """Return the index of the last entry that all connected followers have."""
-        status = self._member.node.status()
-        followers = status.progress_by_id.values()
-        return min(
-            (
-                follower.match
-                for follower in followers
-                if follower.is_active and follower.state is ProgressState.REPLICATE
-            ),
-            default=status.applied,
-        )
+        member = self._member
+        status, now = member.node.status(), member.clock()
+        # Raft clears `is_active` at each election timeout, until the follower's next response.
+        since = now - member.config.election_timeout_ms / 1000
+        self._active_at = {
+            member_id: now if follower.is_active else self._active_at.get(member_id, now)
+            for member_id, follower in status.progress_by_id.items()
+            if follower.state is ProgressState.REPLICATE
+        }
+        connected = (member_id for member_id, active_at in self._active_at.items() if active_at >= since)
+        return min((status.progress_by_id[one].match for one in connected), default=status.applied)
