@@ -170,6 +170,29 @@ def test_a_record_that_changes_before_it_is_stored_is_noticed(role, then, monkey
     assert damage(scene.restart(wrong)).is_outvoted
 
 
+def flush_by_hand(backend):
+    """Make a simulated backend flush only on request. As in a real one, only a flush adds checksums."""
+    last = backend.last
+    backend.should_flush = lambda now: False
+    backend.last = lambda bucket: backend.view().last(bucket) if bucket == Bucket.SUMS else last(bucket)
+
+
+def test_stored_records_are_compared_although_members_flush_at_different_times():
+    scene = Scene()
+    *others, wrong = sorted(scene.processes, key=lambda one: one.machine.id)
+    scene.right = others[0]
+    for process in scene.processes:
+        flush_by_hand(process.backend)
+    store_wrongly(scene, wrong)
+    for turn in range(6):
+        for process in [wrong] if turn % 2 else others:
+            process.backend.flush()
+        for _ in range(5):
+            scene.write(b"later")
+            scene.run_for(0.4)
+    assert damage(wrong).is_outvoted
+
+
 def test_stored_records_are_still_compared_after_a_restart():
     scene = Scene()
     first, *later = sorted(scene.processes, key=lambda one: one.machine.id)

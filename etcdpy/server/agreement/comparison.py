@@ -314,7 +314,9 @@ class Comparison:
         if peer.stored_revision < compacted:  # the records that the compaction has left were not compared
             peer.stored_revision, peer.needs_whole = compacted, True
         floor = peer.stored_revision
-        end = min(peer.mark.revision, floor + STORED_REVISIONS_MAX)
+        if peer.wanted_revision <= floor:
+            peer.wanted_revision = peer.mark.revision
+        end = min(peer.wanted_revision, peer.mark.revision, floor + STORED_REVISIONS_MAX)
         return Span(floor, end, is_whole=False) if floor < end else None
 
     def _compare_stored(self, peer: Peer, span: Span, otherwise: Done) -> None:

@@ -30,6 +30,7 @@ class Peer:
         proven_at: when a whole comparison in this epoch was equal, if all marks since have been equal too.
         needs_whole: no whole comparison has had a result yet. The next one may begin at `whole_at`.
         stored_revision: the stored checksums have been compared up to this revision.
+        wanted_revision: the end of the next such comparison. It stays until both members have flushed it.
         is_asked: a question for a mark is under way. `is_summing` is the same for the stored checksums.
     """
 
@@ -45,6 +46,7 @@ class Peer:
     whole_at: float = 0.0
     pause_s: float = WHOLE_PAUSE_S_MIN
     stored_revision: int = 0
+    wanted_revision: int = 0
     asked_at: float = -math.inf
     is_asked: bool = False
     is_summing: bool = False
