@@ -98,7 +98,10 @@ class MemberFlags:
     wal_dir: Path | None = flag(WAL_DIR, None, "Path to a dedicated directory for the write-ahead log.")  # noqa: RUF009 (it makes a field)
     snapshot_count: int = flag(UINT64, 10_000, "Number of applied log entries that trigger a snapshot.")
     snapshot_catchup_entries: int = flag(
-        UINT64, 5_000, "Number of log entries to keep after a snapshot, so that slow followers can catch up."
+        UINT64,
+        5_000,
+        "Number of log entries to keep in memory after a snapshot, so that slow followers can catch up. "
+        "Unless it is set, about 4 MiB are kept, and older entries are read from the write-ahead log.",
     )
     heartbeat_interval_ms: int = flag(MILLISECONDS, 100, "Time (in milliseconds) between heartbeats.")
     election_timeout_ms: int = flag(
@@ -140,7 +143,9 @@ class MemberFlags:
         STRING, "map", "Accepted for compatibility; the backend of etcdpy has no bbolt freelist."
     )
     backend_batch_interval_s: float = flag(
-        DURATION, 0.0, "Maximum time before the backend transaction is committed (0 is 100ms)."
+        DURATION,
+        0.0,
+        "Maximum time before the backend transaction is committed (0 is 2s, or 100ms after 1 MiB of writes).",
     )
     backend_batch_limit: int = flag(
         INT, 0, "Maximum number of operations before the backend transaction is committed (0 is 10000)."
