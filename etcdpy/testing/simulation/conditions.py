@@ -103,7 +103,7 @@ class Conditions:
         self.configure(scrub_period_s=3600.0, quota_backend_bytes=0, feature_gates="")
         if has_one_down:
             self.configure(snapshot_count=100_000)
-            self._world.limits = replace(self._world.limits, log_age_s=3600.0)
+            self._world.limits = replace(self._world.limits, log_age_s=3600.0, applied_log_bytes=4 << 20)
 
     def disk_speed(self) -> DiskSpeed:
         """Return a random speed for one machine's disk."""
@@ -137,6 +137,7 @@ class Conditions:
                 catch_up_entries_min=0,
                 log_age_s=(0.2, 2.0, 60.0)[seed // 3 % 3],
                 aging_log_bytes_min=0,
+                applied_log_bytes=(4 << 20, 2000, 200)[seed // 9 % 3],
             )
         world.delayed_share = rng.choice((0.0, 0.05, 0.3))
 
