@@ -1,5 +1,6 @@
 """A quiet member flushes rarely, and nothing that clients see depends on it."""
 
+import asyncio
 import shutil
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -43,7 +44,7 @@ def test_a_copy_of_the_data_directory_has_the_writes_that_its_database_lacks(tmp
         async with running(tmp_path / "live") as (backend, client):
             size = (await client.status()).db_size
             await client.put("key", bytes(100_000))
-            await wait_until(lambda: backend._is_batch_waiting)
+            await asyncio.sleep(0.3)
             assert backend.entries(Bucket.KEY) == 0
             assert (await client.status()).db_size >= size + 100_000
             shutil.copytree(tmp_path / "live", tmp_path / "copy")
@@ -70,7 +71,6 @@ def test_a_compaction_lowers_the_size_in_use_but_not_the_size(tmp_path):
         async with running(tmp_path) as (backend, client):
             for _ in range(10):
                 await client.put("key", bytes(50_000))
-            await wait_until(lambda: backend._is_batch_waiting)
             status = await client.status()
             await client.compact(status.header.revision, physical=True)
             await wait_until(lambda: backend.live_bytes < 100_000)

@@ -60,7 +60,6 @@ from etcdpy.storage.backend.volume import Spare
 CallSoon = Callable[[Callable[[], None]], object]
 # Leaves per step of `check_table_pages`. Each may lead to a hundred pages of large values.
 CHECKED_LEAVES: Final = 8
-_META: Final = Bucket.META.value
 
 
 class Backend(Layers):
@@ -100,7 +99,6 @@ class Backend(Layers):
         """The error that has stopped all writes, or None."""
         self._closed = False
         self._flushes = FlushQueue()
-        self._is_batch_waiting = False  # whether the open batch was due, but small
         self._spare = Spare(path.parent)
         self.waits_for_room = False
         self.is_space_short = False
@@ -110,6 +108,7 @@ class Backend(Layers):
         self._observer: Callable[[Database], None] | None = None
         self.is_cold = False
         """Whether rows probably come from the disk, so that they should be fetched first."""
+        self._unflushed = UnflushedSize(self.database.tally)
         self._read_sizes()
         try:
             self.consistent_index = self._stored_number(CONSISTENT_INDEX)
@@ -240,16 +239,10 @@ class Backend(Layers):
         operations = self._open.shelved  # inlines `Batch.operations`
         for values in self._open.values:
             operations += len(values)
-        if self._schedule.is_due(now, operations, self.consistent_index):
-            self._is_batch_waiting = self._may_wait(now)
-            is_due = not self._is_batch_waiting
-        else:
-            # A compaction begins with a change of META. If it removed waiting records before their flush,
-            # `quota_bytes` would fall without a defragmentation.
-            is_due = self._is_batch_waiting and bool(self._open.values[_META])
-        if is_due:
-            self._schedule.record_flush(now)
-        return is_due
+        if not self._schedule.is_due(now, operations, self.consistent_index) or self._may_wait(now):
+            return False
+        self._schedule.record_flush(now)
+        return True
 
     def _may_wait(self, now: float) -> bool:
         if self.is_space_short or not self._schedule.may_wait(now, self._open, self.consistent_index):
@@ -417,7 +410,6 @@ class Backend(Layers):
         self._open, self._frozen = Batch(), self._open
         self._frozen.seal(self.consistent_index, self.consistent_term)
         self._flushes.is_active = True
-        self._is_batch_waiting = False
 
     def _flushed(self, batch: Batch, done: Done, error: BackendError | None) -> None:
         """Handle the committer's result: finish the flush, call `done`, and start any queued flush."""
@@ -488,6 +480,7 @@ class Backend(Layers):
         The copy has all rows, including those of a flush in progress.
         """
         old, self.database = self.database, database
+        self._unflushed = UnflushedSize(database.tally)
         self._renew_reader()
         return old
 
@@ -496,8 +489,7 @@ class Backend(Layers):
     @property
     def quota_bytes(self) -> int:
         """The size that counts toward the quota (see `Tally`). Only a defragmentation lowers it."""
-        tally = self._count_unflushed().tally
-        return max(tally.peak_bytes, tally.live_bytes)
+        return self._count_unflushed().tally.peak_bytes
 
     @property
     def live_bytes(self) -> int:
@@ -598,7 +590,7 @@ class Backend(Layers):
 
     def _read_sizes(self) -> None:
         self.size_bytes = self.database.size_bytes
-        self._unflushed = UnflushedSize(self.database.tally, self._frozen, self._open)
+        self._unflushed.restart(self.database.tally, self._frozen, self._open)
 
     def _stored_number(self, key: bytes) -> int:
         """Return the number stored under `key` in the META bucket, or 0 if the key is missing."""

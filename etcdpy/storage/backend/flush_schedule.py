@@ -83,8 +83,8 @@ class FlushSchedule:
         return not any([batch.values[bucket] for bucket in _RARE_BUCKETS])  # noqa: C419  # faster compiled
 
     def record_flush(self, now: float) -> None:
-        """Start the interval and the waiting time of the next batch."""
-        self._flushed_at = self._clean_at = now
+        """Start the waiting time of the next batch."""
+        self._clean_at = now
 
     def record_write(self, duration_s: float) -> None:
         """Set the pause after a batch whose write took `duration_s`."""

@@ -22,8 +22,16 @@ class UnflushedSize:
         tally: the result so far.
     """
 
-    def __init__(self, flushed: Tally, frozen: Batch, opened: Batch) -> None:
+    def __init__(self, flushed: Tally) -> None:
         self.tally = flushed.copy()
+        self._flushed_bytes = flushed.live_bytes
+
+    def restart(self, flushed: Tally, frozen: Batch, opened: Batch) -> None:
+        """Continue from a later state of the same file."""
+        # A compaction may have removed counted records before their flush. That must not lower the peak.
+        peak_bytes = max(self.tally.peak_bytes, flushed.peak_bytes)
+        self.tally = flushed.copy()
+        self.tally.peak_bytes = peak_bytes
         self._flushed_bytes = flushed.live_bytes
         # The file may already contain the frozen batch. Counting it twice could raise a false alarm.
         self.skip(frozen)
@@ -48,4 +56,6 @@ class UnflushedSize:
         newest = islice(reversed(changes.items()), min(missing, COUNTED_CHANGES_MAX))
         rows = [(key, value) for key, value in newest if value is not None]
         rows.reverse()
-        self.tally.add_rows(rows)
+        tally = self.tally
+        tally.add_rows(rows)
+        tally.peak_bytes = max(tally.peak_bytes, tally.live_bytes)

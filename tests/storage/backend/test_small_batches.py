@@ -65,13 +65,6 @@ def test_rare_changes_do_not_wait(backend: Backend, bucket: Bucket) -> None:
     assert backend.should_flush(100.125)
 
 
-def test_a_waiting_batch_is_flushed_before_a_compaction_can_remove_its_records(backend: Backend) -> None:
-    write(backend)
-    assert not backend.should_flush(100.125)
-    backend.put(Bucket.META, b"scheduledCompactRev", encode_revision(1))
-    assert backend.should_flush(100.126)
-
-
 def test_many_entries_do_not_wait_even_if_they_change_nothing(backend: Backend) -> None:
     backend.set_consistent(SMALL_BATCH_ENTRIES - 1, 1)
     assert not backend.should_flush(100.125)
@@ -107,6 +100,16 @@ def test_a_flush_does_not_change_the_size_of_new_records(tmp_path: Path) -> None
         assert backend.live_bytes == backend.database.tally.peak_bytes == sizes[-1]
     assert sizes == sorted(sizes)
     backend.close()
+
+
+def test_only_a_defragmentation_takes_back_a_record_that_was_never_flushed(backend: Backend) -> None:
+    write(backend, 50_000)
+    size = backend.quota_bytes
+    backend.delete(Bucket.KEY, encode_revision(1))
+    backend.flush_sync()
+    assert backend.live_bytes < 50_000 < size == backend.quota_bytes
+    backend.defragment(lambda error: None)
+    assert backend.quota_bytes == backend.live_bytes
 
 
 def test_a_defragmentation_counts_unflushed_records_once(backend: Backend) -> None:
