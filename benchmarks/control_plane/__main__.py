@@ -6,6 +6,7 @@
     rollout   a real control plane: a rollout, a quiet period, and a restart of the API server
     replay    the writes, watchers, compactions and one relist of a cluster with --replay-nodes
 
+With --baseline, an earlier etcdpy runs as a third server in the same rounds.
 The exit code is 1 if a run has ended with an error, or etcdpy had a failure, a missed event or an election.
 """
 
@@ -38,22 +39,39 @@ if TYPE_CHECKING:
 
 # Counts that must be zero. They are summed over the rounds, because a median would hide them.
 FAULTS = ("failed", "failed_maintenance", "missed_events", "elections")
+OURS, BASELINE = "etcdpy", "etcdpy-baseline"
 # The wanted ratios to etcd. For a rate, more is better.
 TARGETS = {
     ("idle", "cpu_s"): 0.5,
     ("20 writes a second", "cpu_s"): 0.6,
     ("rollout", "cpu_s"): 0.45,
+    ("quiet period", "device_mib"): 0.7,
     ("replay", "cpu_s"): 0.5,
+    ("replay", "own_mib"): 1,
+    ("replay", "own_peak_mib"): 1,
     ("replay", "p99_ms"): 1,
     ("single Puts", "rate"): 1.4,
+}
+# The wanted ratios to release 0.4.0.
+BASELINE_TARGETS = {
+    ("idle", "cpu_s"): 0.65,
+    ("20 writes a second", "cpu_s"): 0.75,
+    ("rollout", "cpu_s"): 0.85,
+    ("rollout", "mean_ms"): 1,
+    ("quiet period", "mean_ms"): 1,
 }
 KUBEADM_FLAGS = ("--snapshot-count=10000", "--watch-progress-notify-interval=5s")
 
 
 def main() -> int:
     options = _options()
-    candidate = Kind("etcdpy", candidate_kind(options.candidate).command)
-    reference = Kind("reference", (options.reference,)) if options.reference else reference_kind()
+    is_named = options.candidate in ("etcdpy", "etcd")
+    command = candidate_kind(options.candidate).command if is_named else _installed(options.candidate)
+    ours = [
+        Kind(OURS, command),
+        *([Kind(BASELINE, _installed(options.baseline))] if options.baseline else []),
+    ]
+    reference = Kind("reference", _installed(options.reference)) if options.reference else reference_kind()
     build_loadgen()
     if "rollout" in options.cases and not options.in_namespace:
         install()
@@ -66,8 +84,9 @@ def main() -> int:
     for number in range(options.rounds):
         for case in options.cases:
             has_tls = options.tls or case == "rollout"
-            kinds = [candidate, *(tls_variants(reference) if has_tls else [reference])]
-            for kind in reversed(kinds) if number % 2 else kinds:
+            kinds = [*ours, *(tls_variants(reference) if has_tls else [reference])]
+            first = number % len(kinds)
+            for kind in kinds[first:] + kinds[:first]:
                 try:
                     for sample in _run(case, kind, options, has_tls=has_tls):
                         samples.append(sample)
@@ -79,8 +98,13 @@ def main() -> int:
     if options.save:
         sizes = {name: getattr(options, name) for name in ("seconds", "pods", "nodes", "replay_nodes", "tls")}
         save(options.save, {"machine": machine(), **sizes, "samples": samples})
-    faults = (one["figures"].get(name) for one in samples if one["server"] == "etcdpy" for name in FAULTS)
+    faults = (one["figures"].get(name) for one in samples if one["server"] == OURS for name in FAULTS)
     return 1 if has_failed or any(faults) else 0
+
+
+def _installed(program: str) -> tuple[str, ...]:
+    """Return the command of another installation. With PYTHONPATH, it would run this checkout instead."""
+    return ("env", "-u", "PYTHONPATH", os.path.abspath(shutil.which(program) or program))
 
 
 def _options() -> argparse.Namespace:
@@ -97,6 +121,7 @@ def _options() -> argparse.Namespace:
     add("--tls", action="store_true", help="use mutual TLS in all cases, not only in the rollout")
     add("--candidate", metavar="PATH", default="etcdpy", help="a server to run instead of this etcdpy")
     add("--reference", metavar="PATH", help="a server to run instead of etcd, such as another etcdpy")
+    add("--baseline", metavar="PATH", help="an earlier etcdpy to run as a third server")
     add("--directory", type=Path, help="directory for the data")
     add("--save", metavar="NAME", help="write benchmarks/results/NAME.json")
     add("--in-namespace", action="store_true", help=argparse.SUPPRESS)
@@ -105,7 +130,7 @@ def _options() -> argparse.Namespace:
         parser.error(f"unknown cases: {', '.join(unknown)}")
     if min(options.rounds, options.seconds, options.pods, options.nodes) < 1 or options.replay_nodes < 100:
         parser.error("--replay-nodes must be at least 100, and the other numbers at least 1")
-    for program in {options.candidate, options.reference} - {None, "etcdpy", "etcd"}:
+    for program in {options.candidate, options.reference, options.baseline} - {None, "etcdpy", "etcd"}:
         if not shutil.which(program):
             parser.error(f"{program} is not a program")
     return options
@@ -130,15 +155,22 @@ def table(samples: list[dict[str, Any]]) -> str:
     for sample in samples:
         for figure, value in sample["figures"].items():
             rows[sample["phase"], figure][sample["server"]].append(value)
-    lines = ["| phase | figure | etcdpy | reference | ratio | wanted |", "|---|---|--:|--:|--:|--:|"]
+    has_baseline = any(sample["server"] == BASELINE for sample in samples)
+    columns = ["etcdpy", "reference", "ratio", "wanted", *(["baseline", "ratio", "wanted"] * has_baseline)]
+    lines = [f"| phase | figure | {' | '.join(columns)} |", f"|---|---|{'--:|' * len(columns)}"]
     for (phase, figure), servers in rows.items():
         values = {server: (sum if figure in FAULTS else median)(found) for server, found in servers.items()}
-        ours = values.pop("etcdpy", None)
+        ours, baseline = values.pop(OURS, None), values.pop(BASELINE, None)
         theirs = (max if figure == "rate" else min)(values.values(), default=None)
-        ratio = ours / theirs if ours is not None and theirs else None
-        cells = map(_cell, (ours, theirs, ratio, TARGETS.get((phase, figure))))
-        lines.append(f"| {' | '.join((phase, figure, *cells))} |")
+        cells = [ours, theirs, _ratio(ours, theirs), TARGETS.get((phase, figure))]
+        if has_baseline:
+            cells += [baseline, _ratio(ours, baseline), BASELINE_TARGETS.get((phase, figure))]
+        lines.append(f"| {' | '.join((phase, figure, *map(_cell, cells)))} |")
     return "\n".join(lines)
+
+
+def _ratio(ours: float | None, theirs: float | None) -> float | None:
+    return ours / theirs if ours is not None and theirs else None
 
 
 def _cell(value: float | None) -> str:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from threading import Event
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.cluster import SecureCluster, process_ids
@@ -24,7 +27,9 @@ if TYPE_CHECKING:
     Phases = Iterator[tuple[str, Figures]]
 
 MIB = 1 << 20
-SETTLE_S = 2
+# Longer than a member puts off a flush, so that a phase does not pay for the one before it.
+SETTLE_S = 3
+SAMPLE_S = 0.5
 HISTOGRAM = "etcd_request_duration_seconds"
 
 
@@ -96,8 +101,17 @@ def store_latency(before: Scrape, after: Scrape) -> Figures:
 
 @contextmanager
 def _usage(cluster: MixedCluster) -> Iterator[Figures]:
-    """Measure what all members together use during the block. Their memory is that at its end."""
-    servers, figures = process_ids(cluster), {}
+    """Measure what all members together use during the block. `own_mib` is their memory at its end."""
+    servers, figures, ended = process_ids(cluster), {}, Event()
+
+    def own_mib() -> float:
+        return sum(memory_bytes(pid)["own"] for pid in servers) / MIB
+
+    def own_peak_mib() -> float:
+        peak = own_mib()
+        while not ended.wait(SAMPLE_S):
+            peak = max(peak, own_mib())
+        return peak
 
     def term() -> int:
         return max(cluster.status(member).raftTerm for member in cluster.members)
@@ -109,10 +123,17 @@ def _usage(cluster: MixedCluster) -> Iterator[Figures]:
             found["device_mib"] = on_device / MIB
         return found
 
+    os.sync()  # the device must not count what earlier runs have left in the page cache
     first_term, before = term(), counters()
-    yield figures
+    with ThreadPoolExecutor(1) as pool:
+        peak = pool.submit(own_peak_mib)
+        try:
+            yield figures
+        finally:
+            ended.set()
     figures |= {name: value - before[name] for name, value in counters().items()}
-    figures["own_mib"] = sum(memory_bytes(pid)["own"] for pid in servers) / MIB
+    figures["own_mib"] = own_mib()
+    figures["own_peak_mib"] = max(peak.result(), figures["own_mib"])
     figures["elections"] = term() - first_term
 
 
