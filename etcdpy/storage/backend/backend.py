@@ -108,7 +108,6 @@ class Backend(Layers):
         self._observer: Callable[[Database], None] | None = None
         self.is_cold = False
         """Whether rows probably come from the disk, so that they should be fetched first."""
-        self._unflushed = UnflushedSize(self.database.tally)
         self._read_sizes()
         try:
             self.consistent_index = self._stored_number(CONSISTENT_INDEX)

@@ -19,6 +19,8 @@ from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
 _KEY: Final = Bucket.KEY.value
+# A smaller page is not split at a change, because finding the end of the first part reads some rows twice.
+SPLIT_PAGE_ROWS_MIN: Final = 512
 
 
 class Layers:
@@ -121,12 +123,20 @@ class Layers:
     ) -> tuple[list[bytes], bytes | None]:
         """Like `page`, but return only the values.
 
-        This is twice as fast if the range has no unflushed changes.
+        This is twice as fast for the rows before the first unflushed change.
         """
-        if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
-            rows, next_start = self.page(bucket, start, end, rows_max)
-            return [value for _, value in rows], next_start
-        return self._reader.value_page(bucket, start, end, rows_max)
+        values: list[bytes] = []
+        if not self._reader.has_long_keys:
+            changed = self._changed_keys(bucket, start, end, 1)
+            if not changed:
+                return self._reader.value_page(bucket, start, end, rows_max)
+            if rows_max >= SPLIT_PAGE_ROWS_MIN:
+                values, next_start = self._reader.value_page(bucket, start, changed[0], rows_max)
+                if next_start is not None:
+                    return values, next_start
+                start, rows_max = changed[0], max(rows_max - len(values), 1)
+        rows, next_start = self.page(bucket, start, end, rows_max)
+        return values + [value for _, value in rows], next_start
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
         """Return the last row of [start, end), unchecked. The bucket must have no long keys."""

@@ -119,3 +119,21 @@ def test_a_defragmentation_counts_unflushed_records_once(backend: Backend) -> No
     size, errors = backend.quota_bytes, []
     backend.defragment(errors.append)
     assert (errors, backend.quota_bytes) == ([None], size)
+
+
+@pytest.mark.parametrize("changed", [[0], [511], [512], [700, 701], [5, 1300, 2999], [3000]], ids=str)
+@pytest.mark.parametrize("value", [b"new", None])
+def test_long_scans_see_waiting_changes(backend: Backend, changed: list[int], value: bytes | None) -> None:
+    for number in range(3000):
+        backend.put(Bucket.INDEX, b"%04d" % number, b"%d" % number)
+    backend.flush_sync()
+    for number in changed:
+        if value is None:
+            backend.delete(Bucket.INDEX, b"%04d" % number)
+        else:
+            backend.put(Bucket.INDEX, b"%04d" % number, value)
+    found, position = [], b""
+    while position is not None:
+        values, position = backend.value_page(Bucket.INDEX, position, None, 512)
+        found += values
+    assert found == [stored for _, stored in backend.items(Bucket.INDEX)]
