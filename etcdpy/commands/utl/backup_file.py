@@ -17,6 +17,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.database import Contents, map_bbolt, read_contents
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
 from etcdpy.commands.utl.output import log_warning
+from etcdpy.commands.utl.unflushed import warn_if_behind_log
 from etcdpy.commands.utl.unpacking import open_unpacked
 from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots import database, describe
@@ -104,6 +105,7 @@ def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Conte
                     "add --skip-hash-check"
                 )
             head, version = describe(view, Extension)
+            warn_if_behind_log(Path(name), head.index)
             yield Contents(database(view, head.conf_state, version), view.entries(Bucket.KEY), size)
     except MissingTable as error:
         raise foreign(name, "it is an LMDB database of another program") from error

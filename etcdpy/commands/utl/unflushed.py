@@ -1,0 +1,33 @@
+"""Warns that the database file of a killed member lacks writes that its log has."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.output import log_warning
+from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.storage import wal
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+UNFLUSHED = "this database lacks writes that its log has; to keep them, start a member on the data directory"
+
+
+def warn_if_behind_log(path: Path, consistent_index: int) -> None:
+    """Warn if `path` is the database in a data directory whose log has requests after `consistent_index`."""
+    path = path.absolute()
+    try:
+        layout = resolve_layout(str(path.parent.parent.parent), "")
+        if layout.backend != path:
+            return
+        entries = read_member(layout).entries
+    except (CommandError, DecodeError, wal.WalError, OSError):  # the log is elsewhere or unreadable
+        return
+    missing = sum(entry.Index > consistent_index and bool(entry.Data) for entry in entries)
+    if missing:
+        log_warning(UNFLUSHED, path=path, missing_entries=missing)
