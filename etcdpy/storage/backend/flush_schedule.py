@@ -20,7 +20,7 @@ INTERVAL_S: Final = 0.1
 SMALL_BATCH_WAIT_S: Final = 2.0
 # The limits of a small batch. They bound what a start after a crash has to apply again.
 SMALL_BATCH_BYTES: Final = 1 << 20
-SMALL_BATCH_ENTRIES: Final = 2000
+SMALL_BATCH_ENTRIES: Final = 1000
 # The buckets that writes of keys and leases change. Other changes are rare, and do not wait. Among them are
 # the start and the end of a compaction, whose effect on the size is known only after a flush.
 _ROUTINE_BUCKETS: Final = frozenset(
