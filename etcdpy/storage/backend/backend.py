@@ -12,6 +12,7 @@ A flush that hits a full disk therefore does not have to stop the member. With `
 stays frozen, reads continue, and `retry_flush` writes it later.
 """
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -246,7 +247,8 @@ class Backend(Layers):
     def _may_wait(self, now: float) -> bool:
         if self.is_space_short or not self._schedule.may_wait(now, self._open, self.consistent_index):
             return False
-        return self._count_unflushed().added_bytes < SMALL_BATCH_BYTES
+        # Only a flush stops a member whose data directory was removed, and its writes are lost until then.
+        return self._count_unflushed().added_bytes < SMALL_BATCH_BYTES and os.access(self.path, os.F_OK)
 
     def flush(self, done: Done = ignore) -> None:
         """Write all pending changes in the committer thread.

@@ -83,6 +83,13 @@ def test_nothing_waits_while_space_is_short(backend: Backend) -> None:
     assert flush_times(backend, 100, 0.125, 2) == [0.125, 0.25]
 
 
+def test_nothing_waits_once_the_file_was_removed(backend: Backend) -> None:
+    write(backend)
+    backend.path.unlink()
+    assert backend.should_flush(100.125)
+    backend.abandon()
+
+
 def test_a_flush_does_not_change_the_size_of_new_records(tmp_path: Path) -> None:
     reports, rng = [], random.Random(1)
     backend = Backend.open(tmp_path / "db", sync=False, call_soon=reports.append)
