@@ -234,6 +234,9 @@ class ClusteringFlags:
         STRING, "", "Path to the client certificate for --join (default --client-cert-file, or --cert-file)."
     )
     join_key: str = flag(STRING, "", "Path to the key of --join-cert.")
+    learner_serves_clients: bool = flag(
+        BOOL, False, "Serve all client requests while this member is a learner, as a read replica."
+    )
     discovery: str = flag(STRING, "", "URL of a v2 discovery service.")
     discovery_fallback: str = flag(
         choice("exit", "proxy"),

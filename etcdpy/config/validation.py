@@ -211,6 +211,11 @@ def _check_bootstrap_choice(config: Config) -> None:
 def _check_join(config: Config) -> None:
     if config.join and (config.discovery_endpoints or config.discovery_srv or config.discovery):
         raise ConfigError("--join cannot be combined with discovery")
+    if config.join and config.learner_serves_clients:
+        raise ConfigError(
+            "--learner-serves-clients cannot be combined with --join, which promotes the member to a voter; "
+            "add it with `member add --learner`, and unset --join and ETCD_JOIN"
+        )
     if config.join_optional_urls and not config.join:
         raise ConfigError("--join-optional-urls needs --join")
     if ":" in config.join_user:

@@ -94,6 +94,7 @@ class Member:
     Attributes:
         applied_index: index of the last applied entry; `applied_term` is its term.
         is_learner: whether this member is a non-voting learner.
+        is_read_replica: whether it is a learner that serves all requests (`--learner-serves-clients`).
         is_short_of_disk: whether each new write must be checked against the free disk space.
         is_stopped: whether the member has stopped. Its WAL and backend may then be closed at any time.
         leader_found_at: when the current leader became known, on this member's clock.
@@ -138,7 +139,7 @@ class Member:
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self.leader_found_at: float | None = None
         self.is_stopped = self._has_failed = self.is_short_of_disk = False
-        self._is_alone = self.is_learner = False
+        self._is_alone = self.is_learner = self.is_read_replica = False
         self.refresh_configuration()
 
     # Properties for response headers, status and metrics.
@@ -346,6 +347,7 @@ class Member:
         """Update this member's cached voter and learner status after Raft's configuration has changed."""
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
+        self.is_read_replica = self.is_learner and self.config.learner_serves_clients
         # A wrong index entry halts the member in the middle of an entry, which only a peer can repair.
         self.state.store.checks_compares = len(self.state.membership) > 1
 

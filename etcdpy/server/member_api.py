@@ -110,6 +110,10 @@ class MemberApi:
         return self._member.is_learner
 
     @property
+    def is_read_replica(self) -> bool:
+        return self._member.is_read_replica
+
+    @property
     def request_ids(self) -> RequestIds:
         return self._member.request_ids
 

@@ -267,6 +267,7 @@ class FakeMember:
     raft_term: int = 2
     leader_id: int = 0x8E9E05C52164694D
     is_learner: bool = False
+    is_read_replica: bool = False
     applied_index: int = 0
     is_capable: bool = True
     is_damaged: bool = False

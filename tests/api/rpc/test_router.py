@@ -132,6 +132,12 @@ def test_learner_serves_only_status_snapshot_reports_and_serializable_ranges(
     assert error_text(start(router, path, RangeRequest(key=b"a").SerializeToString())) == LEARNER
 
 
+def test_read_replica_serves_every_method(member: FakeMember, router: Router) -> None:
+    member.is_learner = member.is_read_replica = True
+    member.snapshot = FakeSnapshot(b"x")
+    assert [path for path in router.paths if error_text(start(router, path)) == LEARNER] == []
+
+
 def test_stream_that_requires_a_leader_ends_after_some_time_without_one(
     member: FakeMember, router: Router
 ) -> None:

@@ -24,6 +24,7 @@ VALUES = {
     "join-cacert": "ca.pem",
     "join-cert": "root.pem",
     "join-key": "root.key",
+    "learner-serves-clients": "true",
     "name": "x",
     "data-dir": "x",
     "wal-dir": "x",

@@ -62,6 +62,10 @@ class RoutedMember(Protocol):
         """Whether this member is a learner."""
 
     @property
+    def is_read_replica(self) -> bool:
+        """Whether this member is a learner that serves all requests (`--learner-serves-clients`)."""
+
+    @property
     def is_capable(self) -> bool:
         """Whether this release can serve clients at the current cluster version."""
 

@@ -64,7 +64,7 @@ class Kind(Enum):
 
 
 class OnLearner(Enum):
-    """Whether a learner may serve a method."""
+    """Whether a learner may serve a method. A read replica serves all methods."""
 
     NEVER = auto()
     ALWAYS = auto()
@@ -200,7 +200,7 @@ class Router:
         try:
             if not member.is_capable:
                 raise NotCapable
-            if member.is_learner:
+            if member.is_learner and not member.is_read_replica:
                 _check_learner(method, data)
             if member.is_damaged and not method.while_damaged:
                 self._check_not_aside(method)

@@ -195,4 +195,6 @@ class HealthEndpoints:
         return "" if refusal is None else to_rpc_error(refusal).message
 
     async def _check_not_learner(self) -> str:
-        return NOT_FOR_LEARNERS if self._member.is_learner else ""
+        """Let a read replica pass. `linearizable_read` fails until it has caught up, and if it is cut off."""
+        member = self._member
+        return NOT_FOR_LEARNERS if member.is_learner and not member.is_read_replica else ""

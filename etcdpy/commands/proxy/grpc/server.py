@@ -65,6 +65,7 @@ class RoutedProxy:
     """Presents the proxy to the router as if it were a member. Implements `member_view.RoutedMember`."""
 
     is_learner = False
+    is_read_replica = False
     is_capable = True
     is_damaged = False
     guard = Guard()
