@@ -191,6 +191,11 @@ class RawNode:
         """Forget the leader without campaigning, so that others can win a pre-vote at once."""
         self._core.step(Message(MessageType.FORGET_LEADER))
 
+    def forget_silent_leader(self) -> None:
+        """Forget a leader that has sent nothing for an election timeout. A voter campaigns instead."""
+        if self._core.election_elapsed >= self._core.config.election_ticks:
+            self.forget_leader()
+
     def report_leader_gone(self, is_gone: bool) -> None:
         """Report whether the leader's process is gone. Call this before each tick and early vote request."""
         early_election.report(self._core, is_gone)

@@ -163,6 +163,8 @@ class RaftLoop:
         if (context := member.reads.retry(now)) is not None:
             node.read_index(context)
         member.check_transfers(now)
+        if member.is_read_replica:  # or it would look healthy, and keep its watchers, while it is cut off
+            member.node.forget_silent_leader()
         self._background.tick(now)
         if self._watches_flush or self.committed.queued_bytes or self._background.has_changes:
             self._check_flush()
