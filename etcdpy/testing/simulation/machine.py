@@ -135,12 +135,15 @@ class World:
         return self.network.events
 
     def choose_process(self, client: int = 0) -> Process | None:
-        """Choose the member for a client's next request. Odd-numbered clients stick to one member."""
+        """Choose the member for a client's next request. Odd-numbered clients stick to one member.
+
+        Client -1 sticks to the newest member. Learners are chosen too, because all run as read replicas.
+        """
         machines = list(self.machines.values())
         machine = machines[(client // 2 if client % 2 else int(self.rng.random() * 1000)) % len(machines)]
         process, cpu = machine.process, machine.cpu
         is_frozen = cpu.starved_until <= self.clock.now < cpu.paused_until
-        if process is None or is_frozen or process.member.is_learner or process.api.guard.refusal:
+        if process is None or is_frozen or process.api.guard.refusal:
             return None
         return None if machine.database.is_faulty else process
 
