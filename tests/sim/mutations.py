@@ -28,6 +28,7 @@ from etcdpy.server.errors import Timeout, TimeoutDueToLeaderFail
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.member import Member
+from etcdpy.server.member_api import MemberApi
 from etcdpy.server.raft_loop import RaftLoop
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
@@ -248,6 +249,30 @@ def read_before_applied() -> Any:
     return patch.object(ReadQueue, "release", lambda self, applied: original(self, 1 << 62))
 
 
+def read_locally_on_learner() -> Any:
+    """A learner serves linearizable reads from its own data, without a read index."""
+    original = Member.confirm_read
+
+    def confirm(self: Any, done: Any) -> None:
+        if self.is_learner:
+            done(None)
+        else:
+            original(self, done)
+
+    return patch.object(Member, "confirm_read", confirm)
+
+
+def renew_locally_on_learner() -> Any:
+    """A learner confirms the renewal of a lease that it knows, and the leader never learns of it."""
+    original = MemberApi.maybe_renew_lease
+
+    def renew(self: Any, lease_id: int) -> int | None:
+        lease = self.state.lessor.lookup(lease_id) if self.is_learner else None
+        return original(self, lease_id) if lease is None else lease.ttl
+
+    return patch.object(MemberApi, "maybe_renew_lease", renew)
+
+
 def apply_out_of_order() -> Any:
     """Two requests that were committed together are applied in the wrong order."""
     original = RaftLoop.apply
@@ -412,6 +437,8 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         promote_without_longer_leases,
         read_without_quorum,
         read_before_applied,
+        read_locally_on_learner,
+        renew_locally_on_learner,
         apply_out_of_order,
         apply_twice,
         lose_consistent_index,
@@ -441,7 +468,9 @@ FIRST_SEEDS = {
     "never_sync": 5,
     "promote_without_longer_leases": 56,
     "read_before_applied": 7,
+    "read_locally_on_learner": 8,
     "read_without_quorum": 56,
+    "renew_locally_on_learner": 8,
     "renew_until_stepping_down": 98,
     "repeat_post_on_closed_connection": 3,
     "send_without_comparing": 14,

@@ -22,6 +22,7 @@ RARE = frozenset(
         "confirm_reads_by_their_context",
         "renew_until_stepping_down",
         "promote_without_longer_leases",
+        "renew_locally_on_learner",
         "propose_again_as_new_request",
         "forward_revocations",
         "skip_term_check",

@@ -33,6 +33,12 @@ WITHOUT_EFFECT = (CallerDeadline, ProposalDropped, TooManyRequests, AuthError)
 GROUP, GROUP_END, GROUP_KEYS = b"t/", b"t0", 3
 
 
+def count_at_replica(process: Process, request: str) -> None:
+    """Count a checked response if it comes from a read replica."""
+    if process.member.is_read_replica:
+        process.world.events[f"replica: {request}"] += 1
+
+
 class CallHistory:
     """The requests of all clients, and the newest revision of each key that any client has seen."""
 
@@ -173,6 +179,7 @@ class KeyClient:
             if kv is not None:
                 self._history.record_revision(call.key, kv.mod_revision)
             self._history.calls.append(call)
+            count_at_replica(process, "read")
             self._finish(call, None if kv is None else kv.value)
 
         process.member.confirm_read(confirmed)
@@ -191,6 +198,7 @@ class KeyClient:
             seen, has_written = _answer(call, result)
             if has_written:
                 self._history.check_write(call, result.revision)
+                count_at_replica(process, "write")
             self._finish(call, seen)
 
         process.propose(kind, request, done)

@@ -17,6 +17,8 @@ RESET_SEEDS = 7
 # Every 5th seed uses faster automatic maintenance and a quota that is small enough to be reached.
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
+# With these five of every 19 seeds, a learner joins at once and serves clients for a while.
+REPLICA_SEEDS, WITH_REPLICA = 19, range(8, 13)
 # A run lasts 10 to 30 simulated seconds, and should see several passes.
 SCRUB_PERIOD_S = 3.0
 # Each kind of fault except resets, with the maximum weight that a run can give it.
@@ -41,6 +43,7 @@ class Conditions:
         weights: the relative frequency of each kind of fault.
         pause_s, timeout_s: the clients' mean pause between requests, and their timeout.
         config: the flags that all members share.
+        has_replica: whether each learner stays a read replica for a while before its promotion.
     """
 
     def __init__(self, world: World, seed: int) -> None:
@@ -78,9 +81,13 @@ class Conditions:
             compact_on_quota=False,
             backup_interval_s=5.0,
             backup_retention_s=3600.0,
+            learner_serves_clients=True,
         )
         # Only some runs wait at the end for all leases to expire, because that doubles the run time.
         self.awaits_leases = rng.random() < 0.2
+        self.has_replica = seed % REPLICA_SEEDS in WITH_REPLICA
+        if self.has_replica:
+            self._choose_replica()
         self.only_resets = seed % RESET_SEEDS == 0
         if self.only_resets:
             self._choose_resets()
@@ -98,7 +105,7 @@ class Conditions:
         self._world.has_divergence = True
         network.loss = network.resets = network.half_open = network.slow = 0.0
         network.jitter_s = min(network.jitter_s, 0.002)
-        self.only_pauses, self.only_resets = False, False
+        self.only_pauses, self.only_resets, self.has_replica = False, False, False
         self.weights, self.pause_s = {"transfer": 1}, 0.1
         self.configure(scrub_period_s=3600.0, quota_backend_bytes=0, feature_gates="")
         if has_one_down:
@@ -140,6 +147,13 @@ class Conditions:
                 applied_log_bytes=(4 << 20, 2000, 200)[seed // 9 % 3],
             )
         world.delayed_share = rng.choice((0.0, 0.05, 0.3))
+
+    def _choose_replica(self) -> None:
+        """Let a learner join without delay, and make sure that there are partitions."""
+        self.configure(strict_reconfig_check=False)
+        if not self.only_pauses:
+            self.weights["partition"] = WEIGHTS_MAX["partition"]
+            self.fault_s = min(self.fault_s, 1.5)
 
     def _choose_resets(self) -> None:
         """Inject only resets, which make a live leader look dead. Fast I/O lets a new leader act quickly."""

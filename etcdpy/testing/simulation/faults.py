@@ -17,6 +17,8 @@ SILENT_CRASHES = 0.15
 CONGESTION_S = 0.5
 # Number of extra reads during congestion, which are needed because all regular clients soon block.
 CONGESTION_READS = 40
+# In runs with a read replica, the fraction of partitions that cut it off, alone or with the victim.
+REPLICA_PARTITIONS = 0.5
 
 
 class Faults:
@@ -73,7 +75,7 @@ class Faults:
             network.cut(())
             self._world.trace("heal")
             return
-        apart = {self.victim().id}
+        apart = self._maybe_with_replica(self.victim().id)
         if self._size > 3 and rng.random() < 0.5:
             apart.add(rng.choice(ids))
         pairs = [(one, other) for one in ids for other in ids if (one in apart) != (other in apart)]
@@ -87,6 +89,15 @@ class Faults:
         network.cut(pairs, rng.choice((Cut.DROP, Cut.NO_ROUTE)))
         self._world.trace("partition", [f"{one:x}>{other:x}" for one, other in pairs])
         self._clock.later(6 * rng.random(), self._heal)
+
+    def _maybe_with_replica(self, victim_id: int) -> set[int]:
+        """Return the members to cut off. A deposed leader on the replica's side must confirm no read."""
+        running = filter(None, (machine.process for machine in self._world.machines.values()))
+        replicas = {one.machine.id for one in running if one.member.is_read_replica}
+        if not (replicas and self._conditions.has_replica and self._rng.random() < REPLICA_PARTITIONS):
+            return {victim_id}
+        self._world.events["replica: partition"] += 1
+        return replicas if self._rng.random() < 0.5 else {victim_id, *replicas}
 
     def _fault_reset(self) -> None:
         """Reset and refuse a running member's connections, sometimes after a period of congestion."""

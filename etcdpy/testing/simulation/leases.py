@@ -14,6 +14,7 @@ from etcdpy.server.proposals import Result
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.lease.lessor import NEVER
 from etcdpy.testing.simulation.checkers import Violation
+from etcdpy.testing.simulation.clients import count_at_replica
 from etcdpy.testing.simulation.machine import STEP_S_MAX
 
 if TYPE_CHECKING:
@@ -112,6 +113,7 @@ class LeaseClient:
             # Keep a failed renewal in `_renewals`, because a leader may still process it.
             if isinstance(result.response, pb.LeaseKeepAliveResponse) and self._lease_id == lease_id:
                 self._renewals.pop(sent_at, None)
+                count_at_replica(process, "renewal")
                 self._touched_at = self._clock.now
                 self._promised_until = max(self._promised_until, sent_at + result.response.TTL)
 

@@ -73,6 +73,7 @@ class MembershipOperator(Operator):
     Args:
         add_machine: starts a member that has newly appeared in the member list.
         makes_changes: whether to change the membership, or only to start added members.
+        replica_s: how long a learner stays one after its start. Afterwards it is promoted when it can be.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class MembershipOperator(Operator):
         pause_s: float,
         add_machine: Callable[[pb.Member, list[pb.Member]], None],
         makes_changes: bool,
+        replica_s: float = 0.0,
     ) -> None:
         super().__init__(world, pause_s)
         self._add_machine = add_machine
@@ -88,6 +90,8 @@ class MembershipOperator(Operator):
         self._known = set(world.machines)
         self._added = 0
         self._makes_changes = makes_changes
+        self._replica_s = replica_s
+        self._promotes_at = 0.0
 
     def act(self, process: Process) -> None:
         """Start any newly added members, then make the next membership change."""
@@ -96,7 +100,8 @@ class MembershipOperator(Operator):
             if member.ID not in self._known:
                 self._known.add(member.ID)
                 self._add_machine(member, members)
-        if self._world.is_healed or not self._makes_changes:
+                self._promotes_at = self._world.clock.now + self._replica_s
+        if self._world.is_healed or not self._makes_changes or self._world.clock.now < self._promotes_at:
             return
         learner_id = next((member.ID for member in members if member.isLearner), 0)
         change = process.api.change_members

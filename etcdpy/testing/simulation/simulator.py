@@ -45,6 +45,10 @@ TRACE_EVENTS = 60
 # compactions can take longer, so the deadline restarts whenever a compaction finishes.
 CALM_S = 60.0
 LEASE_CLIENTS = 4
+# The number of a client that uses only the newest member (`World.choose_process`).
+AT_NEWEST = -1
+# How long a read replica serves clients before its promotion. A run lasts 10 to 30 simulated seconds.
+REPLICA_S = (2.0, 4.0, 8.0)
 # Every 11th seed runs a continuous backup.
 BACKUP_SEEDS = 11
 # The last four of every 13 seeds damage databases.
@@ -128,6 +132,8 @@ class Simulator:
         self.clients = [
             KeyClient(world, number, self.history, workload) for number in range(rng.choice((2, 4, 10)))
         ]
+        if conditions.has_replica:
+            self.clients.append(KeyClient(world, AT_NEWEST, self.history, replace(workload, read_share=0.7)))
         refusals = rng.choice((0.0, 0.1))
         self.watchers = [WatchClient(world, refusals) for _ in range(2)]
         self.groups = [GroupClient(world, conditions.pause_s) for _ in range(rng.choice((0, 1, 2)))]
@@ -143,8 +149,13 @@ class Simulator:
         if self.seed % 4 >= 2:  # half of the runs, for each cluster size
             world.rows_max = bulk.ROWS_MAX
             self.operators.append(bulk.BulkClient(world))
-        pause_s = rng.choice((0.2, 1.0))
-        self.operators.append(MembershipOperator(world, pause_s, self._add_machine, rng.random() < 0.5))
+        self.operators.append(self._make_membership_operator())
+
+    def _make_membership_operator(self) -> MembershipOperator:
+        world, rng = self.world, self.rng
+        if self._conditions.has_replica:
+            return MembershipOperator(world, 0.1, self._add_machine, True, rng.choice(REPLICA_S))
+        return MembershipOperator(world, rng.choice((0.2, 1.0)), self._add_machine, rng.random() < 0.5)
 
     def _make_machine(self, cluster: Cluster, name: str, state: str) -> Machine:
         config = replace(self._conditions.config, name=name, initial_cluster_state=state)

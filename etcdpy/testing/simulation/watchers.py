@@ -12,6 +12,7 @@ from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.testing.simulation.checkers import Violation
+from etcdpy.testing.simulation.clients import count_at_replica
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch_events import EncodedEvents
@@ -35,6 +36,7 @@ class WatchClient:
         self._refusals = refusals
         self._process: Process | None = None
         self._watcher: Watcher | None = None
+        self._began_at_replica = False
         self.last_revision = FIRST_REVISION - 1
         """The last revision whose events have all arrived."""
         self._remaining_records: list[bytes] = []
@@ -59,6 +61,7 @@ class WatchClient:
         ):
             hub = self._process.member.state.hub
             self._watcher = hub.watch(ALL_KEYS, ALL_KEYS, self.last_revision + 1, watch_id=1, sink=self)
+            self._began_at_replica = self._process.member.is_read_replica
 
     @property
     def _is_at_faulty_member(self) -> bool:
@@ -75,7 +78,15 @@ class WatchClient:
             self._check_event(event)
         if self._remaining_records:
             raise Violation(f"a watcher at {self.last_revision} got a part of the next revision")
+        self._count_delivery()
         return True
+
+    def _count_delivery(self) -> None:
+        assert self._process is not None, "a watcher without a member got events"
+        count_at_replica(self._process, "watch event")
+        if self._began_at_replica and not self._process.member.is_learner:
+            self._began_at_replica = False
+            self._world.events["replica: watch through its promotion"] += 1
 
     def _resume(self, process: Process | None) -> None:
         if process is not None and process.alive and process is self._process:
