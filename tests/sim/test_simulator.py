@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.raft.messages import Entry, Ready
+from etcdpy.testing.simulation.conditions import REPLICA_SEEDS, WITH_REPLICA
 from etcdpy.testing.simulation.simulator import Simulator
 from tests.sim import mutations, run
 from tests.support.groups import sized
@@ -47,6 +48,15 @@ def test_clusters_are_correct_under_faults() -> None:
     assert sum(outcome.crashes for outcome in outcomes) > SEEDS
     assert sum(outcome.calls for outcome in outcomes) > SEEDS * 20
     assert len(missing_events(outcomes)) <= MISSING_EVENTS_MAX, missing_events(outcomes)
+
+
+def test_clients_of_a_read_replica_are_checked_through_partitions_and_its_promotion() -> None:
+    missing = {event for event in run.EVENTS if event.startswith("replica: ")}
+    seeds = [seed for seed in range(200) if seed % REPLICA_SEEDS in WITH_REPLICA]
+    while missing and seeds:
+        seed = seeds.pop(0)
+        missing -= set(check(seed, run.size_of(seed), FULL_TURNS).events)
+    assert not missing
 
 
 def lacks_faults(outcomes: list[run.Outcome]) -> bool:

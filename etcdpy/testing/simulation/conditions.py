@@ -117,7 +117,7 @@ class Conditions:
         rng = self._world.rng
         if self._world.is_healed:
             return INSTANT_DISK
-        if self.only_resets or self._world.has_divergence:
+        if self.only_resets or self.has_replica or self._world.has_divergence:
             return DiskSpeed(0.5, 0.001, 0.0)
         at_once = 0.0 if self.only_pauses else rng.choice((0.0, 0.5, 0.95))
         return DiskSpeed(at_once, rng.choice((0.001, 0.01, 0.05)), rng.choice((0.0, 0.01, 0.05)))
@@ -149,11 +149,16 @@ class Conditions:
         world.delayed_share = rng.choice((0.0, 0.05, 0.3))
 
     def _choose_replica(self) -> None:
-        """Let a learner join without delay, and make sure that there are partitions."""
+        """Inject mostly partitions, on a network on which a new learner catches up early in the run."""
+        world, network = self._world, self._world.network
+        network.loss, network.resets = min(network.loss, 0.005), min(network.resets, 0.003)
+        network.delay_s, network.jitter_s = min(network.delay_s, 0.002), min(network.jitter_s, 0.002)
+        world.limits = replace(world.limits, inflight_messages_max=32)
+        self.only_pauses, self.pause_s, self.timeout_s = False, 0.1, min(self.timeout_s, 1.0)
+        self.fault_s = 2.0
+        self.weights = {name: min(weight, 1) for name, weight in self.weights.items()}
+        self.weights["partition"] = WEIGHTS_MAX["partition"]
         self.configure(strict_reconfig_check=False)
-        if not self.only_pauses:
-            self.weights["partition"] = WEIGHTS_MAX["partition"]
-            self.fault_s = min(self.fault_s, 1.5)
 
     def _choose_resets(self) -> None:
         """Inject only resets, which make a live leader look dead. Fast I/O lets a new leader act quickly."""

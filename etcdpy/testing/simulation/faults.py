@@ -18,7 +18,7 @@ CONGESTION_S = 0.5
 # Number of extra reads during congestion, which are needed because all regular clients soon block.
 CONGESTION_READS = 40
 # In runs with a read replica, the fraction of partitions that cut it off, alone or with the victim.
-REPLICA_PARTITIONS = 0.5
+REPLICA_PARTITIONS = 0.7
 
 
 class Faults:

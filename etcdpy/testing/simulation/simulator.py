@@ -47,8 +47,8 @@ CALM_S = 60.0
 LEASE_CLIENTS = 4
 # The number of a client that uses only the newest member (`World.choose_process`).
 AT_NEWEST = -1
-# How long a read replica serves clients before its promotion. A run lasts 10 to 30 simulated seconds.
-REPLICA_S = (2.0, 4.0, 8.0)
+# How long a read replica serves clients before its promotion. Such a run lasts 5 to 20 simulated seconds.
+REPLICA_S = (1.5, 3.0, 6.0)
 # Every 11th seed runs a continuous backup.
 BACKUP_SEEDS = 11
 # The last four of every 13 seeds damage databases.
