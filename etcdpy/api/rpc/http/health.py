@@ -16,7 +16,7 @@ from etcdpy.foundation.metrics import Family, labels
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import allow_method, error_response
 from etcdpy.server.apply.alarms import CORRUPT, name_of
-from etcdpy.server.errors import FlushStalled, ServerError
+from etcdpy.server.errors import FlushStalled, NoLeader, ServerError
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 
@@ -175,6 +175,8 @@ class HealthEndpoints:
         member, arrived = self._member, self._member.clock()
         if member.refusal or self._damage():
             return member.refusal or self._damage()
+        if member.is_read_replica and not member.leader_id:  # the read would fail only after its timeout
+            return to_rpc_error(NoLeader()).message
         if (
             member.guard.is_stalled
         ):  # the list of checks is etcd's, and this one stands for "can serve clients"
