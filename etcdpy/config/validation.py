@@ -135,6 +135,11 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
         found.append((DEFAULT_DATA_DIR, {"data-dir": str(config.data_dir)}))
     if config.enable_v2:
         found.append(("writes to /v2/keys stop members of etcd 3.6 and later in this cluster", {}))
+    if config.learner_serves_clients and config.max_learners == 1:
+        message = (
+            "a read replica leaves no place for a member that joins; raise --max-learners on all members"
+        )
+        found.append((message, {"max-learners": config.max_learners}))
     if config.max_request_bytes > REQUEST_RECOMMENDED_BYTES:
         fields: dict[str, object] = {
             "max-request-bytes": config.max_request_bytes,

@@ -38,6 +38,7 @@ JOIN = "--join=http://127.0.0.1:1"
         ([JOIN, "--join-optional-urls=http://root:s3cret@127.0.0.1:1"], "must not contain credentials"),
         (["--join-optional-urls=http://127.0.0.1:1"], "needs --join"),
         ([JOIN, "--discovery-srv=localhost"], "cannot be combined with discovery"),
+        ([JOIN, "--learner-serves-clients"], "cannot be combined with --join, which promotes"),
     ],
 )
 def test_bad_settings_are_refused_without_showing_secrets(flags, error):
