@@ -133,9 +133,14 @@ class ClusterCalls(Calls):
 
     @sync_or_async
     async def sync_endpoints(self) -> tuple[str, ...]:
-        """Replace the endpoints with the client URLs that the members advertise, and return them."""
+        """Replace the endpoints with the client URLs that the voters advertise, and return them.
+
+        If the client is using a read replica, the replica's URLs come first, so that it stays there.
+        """
         response = await self._send(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
-        urls = tuple(url for member in response.members if not member.isLearner for url in member.clientURLs)
+        in_use = [one for one in response.members if one.isLearner and response.header.member_id == one.ID]
+        voters = [one for one in response.members if not one.isLearner]
+        urls = tuple(url for member in in_use + voters for url in member.clientURLs)
         if urls:
             self._caller.set_endpoints(urls)
         return self._caller.endpoints
