@@ -102,7 +102,8 @@ def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) ->
     remedy = _DOWN_REMEDIES.get(failure.cause, f"No member is connected to it. {failure.remedy}")
     if not member.is_learner:
         remedy += " Stop no other member meanwhile."
-    if find_quorum(seen).is_confirmed and not is_backup_learner(member, seen):
+    # `--join` would promote a learner, which may be a read replica or run the backup.
+    if find_quorum(seen).is_confirmed and not member.is_learner:
         remedy += (
             " Only if its data is lost, not just unmounted, start it with an empty directory and --join."
         )
@@ -129,21 +130,40 @@ def _is_peer_host(url: str, member: SeenMember) -> bool:
         return False
 
 
+def is_read_replica(member: SeenMember) -> bool:
+    """Return whether a member is a learner that serves clients. Other learners refuse linearizable reads."""
+    return member.is_learner and member.contact is not None and member.contact.read_s is not None
+
+
+def describe_replicas(seen: Observations) -> Iterator[str]:
+    """Yield notes on the read replicas, and on the limit of learners if they have reached it."""
+    replicas = [one for one in seen.members if is_read_replica(one)]
+    for member in replicas:
+        yield f"{member.label} is a read replica. It serves clients, and does not count towards the quorum."
+    limits = {one.metrics.flags.get("max-learners") for one in replicas if one.metrics}
+    if str(learners := sum(one.is_learner for one in seen.members)) in limits:
+        yield (
+            f"--max-learners={learners} is reached, so no member can join or replace itself with --join. "
+            "Raise it on all members."
+        )
+
+
 def check_learners(seen: Observations) -> Iterator[Finding]:
-    """Report learners, which should be promoted once they catch up. A backup learner is exempt."""
+    """Report learners, which should be promoted. Read replicas and backup learners are exempt."""
     for member in seen.members:
-        if not member.is_learner or is_backup_learner(member, seen):
+        if not member.is_learner or is_read_replica(member) or is_backup_learner(member, seen):
             continue
-        state = state_of(member, seen)
+        state, remove = state_of(member, seen), f"etcdpyctl member remove {member.id:x}"
         if not find_quorum(seen).is_confirmed:
             text, remedy = "is a learner.", "Without a quorum it can be neither promoted nor removed."
         elif state is MemberState.WORKS and _can_vote(member, seen):
             text = "is a learner that has caught up, but does not vote."
             remedy = f"Promote it: etcdpyctl member promote {member.id:x}"
+        elif state in (MemberState.DOWN, MemberState.WAITING):  # it cannot tell whether it is a read replica
+            text, remedy = "is a learner that is not in service.", f"If it is not needed: {remove}"
         else:
             what = {MemberState.UNSTARTED: "has never started", MemberState.UNREACHABLE: "was not examined"}
             text = f"is a learner that {what.get(state, 'has a problem')}."
-            remove = f"etcdpyctl member remove {member.id:x}"
             remedy = f"Promote it only when it works and has caught up. If it is not needed: {remove}"
         yield _warning(member, "learner", text, remedy)
 
