@@ -263,12 +263,12 @@ def _of_main_cluster(visits: list[Visit]) -> list[Visit]:
 
 
 def _list_members(connected: list[Visit]) -> str:
-    """Fetch the member list from each voter. Return the reason if all attempts fail, otherwise ""."""
+    """Fetch the member list from each voter, or else from read replicas. Return the reason if all fail."""
     voters = [one for one in connected if one.contact.status and not one.contact.status.isLearner]
-    if not voters:
-        refusals = (one.contact.refusal or "learners do not send it" for one in connected)
-        return next(refusals, "there is no connection")
-    problems = threads.map_at_once(Visit.list_members, voters)
+    asked = voters or [one for one in connected if one.contact.status]
+    if not asked:
+        return next((one.contact.refusal for one in connected), "there is no connection")
+    problems = threads.map_at_once(Visit.list_members, asked)
     return problems[0] if all(problems) else ""
 
 

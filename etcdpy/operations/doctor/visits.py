@@ -27,6 +27,7 @@ SLOWED_CLIENTS: Final = rpcs.UnaryRpc(
     "/etcdpy.Overload/SlowedClients", SlowedClientsRequest, SlowedClientsResponse
 )
 NO_RESPONSE: Final = "no response in time"
+NOT_FROM_LEARNERS: Final = "learners do not send it"
 # Databases up to this size are compared even without `--hash`. Hashing that much takes about a second.
 SMALL_DATABASE_BYTES: Final = 32_000_000
 USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
@@ -54,12 +55,18 @@ class Visit:
             self.contact = replace(self.contact, status=status, refusal="")
 
     def list_members(self) -> str:
-        """Fetch the member's local member list, which needs no quorum. Return the error, or ""."""
+        """Fetch the member's local member list, which needs no quorum. Return the error, or "".
+
+        Of the learners, only read replicas send it.
+        """
         assert self.source is not None
+        status = self.contact.status or pb.StatusResponse()
+        if status.isLearner and status.version.startswith("3.5."):  # its refusal would be retried
+            return NOT_FROM_LEARNERS
         try:
             self._keep_list(self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(), self.token).members)
         except EtcdError as error:
-            return error_text(error)
+            return NOT_FROM_LEARNERS if status.isLearner else error_text(error)
         return "" if self.contact.listed else "the endpoint is a proxy, or its member was removed"
 
     def _keep_list(self, members: Sequence[pb.Member]) -> None:
@@ -88,7 +95,9 @@ class Visit:
             self.contact = replace(
                 self.contact, applied_before=status.raftAppliedIndex, revision_before=status.header.revision
             )
-            if not status.isLearner:  # learners reject linearizable reads
+            if status.isLearner and not self.contact.listed:
+                self.list_members()
+            if not status.isLearner or self.contact.listed:  # other learners reject linearizable reads
                 self._confirm_read()
             self.ask_status()
         self.contact = self.source.with_details(self.contact)
@@ -171,7 +180,12 @@ def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit,
 
 
 def _voters(visits: list[Visit]) -> list[Visit]:
-    return [one for one in visits if one.contact.status and not one.contact.status.isLearner]
+    """Return the voters and the read replicas. Other learners refuse to hash."""
+    return [
+        one
+        for one in visits
+        if (status := one.contact.status) and (not status.isLearner or one.contact.listed)
+    ]
 
 
 def _revisions(hashes: list[Hash | str]) -> set[tuple[int, int]]:

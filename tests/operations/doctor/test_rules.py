@@ -447,6 +447,33 @@ def test_a_learner_is_no_part_of_the_quorum():
     assert found.findings[0].remedy.endswith("etcdpyctl member promote 3")
 
 
+def test_a_read_replica_is_no_part_of_the_quorum_and_stays_a_learner():
+    replica = member(3, is_learner=True, metrics={"flags": {"max-learners": "1"}})
+    found = report(member(1), replica)
+    assert (found.failures_survived, found.findings) == (0, ())
+    assert [note.split(",")[0] for note in found.notes] == [
+        "m3 is a read replica. It serves clients",
+        "--max-learners=1 is reached",
+    ]
+    failed = {"contact": {"read_s": math.inf}, "status": {"leader": 0}}
+    assert codes(member(1), member(3, is_learner=True, **failed)) == "cut-off-member"
+    alone = member(1, **failed, metrics={"connected_peers": frozenset({3})})
+    replica = member(3, is_learner=True, **failed, metrics={"connected_peers": frozenset({1})})
+    assert "until 1 more member runs" in report(alone, silent(2, Cause.CLOSED_PORT), replica).findings[0].text
+
+
+def test_no_remedy_promotes_a_learner_that_is_down():
+    voter = member(1, metrics={"connected_peers": frozenset()})
+    found = report(voter, replace(silent(3, Cause.CLOSED_PORT), is_learner=True))
+    assert not any(word in report_text(found, has_borders=False).lower() for word in ("promote", "--join"))
+
+
+def test_read_replicas_do_not_outvote_a_voter():
+    replicas = [member(number, is_learner=True, hash=Hash(5000, 0, 2)) for number in (2, 3)]
+    (finding,) = report(member(1, hash=Hash(5000, 0, 1)), *replicas).findings
+    assert (finding.code, finding.member_ids) == ("different-data", (2, 3))
+
+
 def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied():
     found = report(member(1), replace(member(3, is_learner=True), contact=None))
     command = "etcdpyctl --endpoints=https://10.0.0.1:2379 member remove 3"

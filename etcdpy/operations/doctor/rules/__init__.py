@@ -97,7 +97,12 @@ def judge(seen: Observations) -> Report:
         summary=_summary(seen, quorum, is_failing=level is Severity.FAILING),
         failures_survived=quorum.survives,
         endpoints=_working_endpoints(seen),
-        notes=(*backup.describe_backup(seen), *damage.describe_scrubs(seen), *security.describe_ports(seen)),
+        notes=(
+            *backup.describe_backup(seen),
+            *damage.describe_scrubs(seen),
+            *security.describe_ports(seen),
+            *members.describe_replicas(seen),
+        ),
         unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),
         findings=tuple(findings),

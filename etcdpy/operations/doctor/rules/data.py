@@ -10,6 +10,7 @@ from etcdpy.operations.doctor.observations import Hash
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.disagreement import CHOOSE_AND_REPLACE, reported_differences
 from etcdpy.operations.doctor.rules.identity import refused_members
+from etcdpy.operations.doctor.rules.members import is_read_replica
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.operations.doctor.rules.timing import DAY_S
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
@@ -94,11 +95,15 @@ def _compare_revisions(members: list[SeenMember]) -> Iterator[Finding]:
 
 
 def _different_data(text: str, by_value: Mapping[int, list[SeenMember]]) -> Finding:
-    sides = sorted(by_value.values(), key=len, reverse=True)
+    sides = sorted(by_value.values(), key=_count_voters, reverse=True)
     names = " against ".join(", ".join(member.label for member in side) for side in sides)
-    has_majority = len(sides[0]) > len(sides[1])
+    has_majority = _count_voters(sides[0]) > _count_voters(sides[1])
     suspects = tuple(member.id for side in sides[has_majority:] for member in side)
     return Finding(Severity.FAILING, "different-data", f"{text}: {names}.", CHOOSE_AND_REPLACE, suspects)
+
+
+def _count_voters(members: list[SeenMember]) -> int:
+    return sum(not member.is_learner for member in members)
 
 
 def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
@@ -114,7 +119,7 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
             remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes everywhere."
             yield Finding(Severity.WARNING, "quota", text, remedy, (member.id,))
     fragmented = [member for member in seen.members if _is_fragmented(member)]
-    urls = tuple(one.contact.url for one in fragmented if one.contact and not one.is_learner)
+    urls = tuple(one.contact.url for one in fragmented if one.contact and not _refuses_defrag(one))
     for member in fragmented:
         assert member.status is not None
         size, free = member.status.dbSize, member.status.dbSize - member.status.dbSizeInUse
@@ -123,9 +128,13 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
             "The volume needs space for a copy, and etcd serves nothing meanwhile. Defragment one member "
             f"at a time: etcdpyctl {LONG_TIMEOUT} defrag"
         )
-        if member.is_learner:
+        if _refuses_defrag(member):
             remedy = "Learners refuse `defrag`. Stop it, and run `etcdpyutl defrag` on its data directory."
         yield Finding(Severity.WARNING, "fragmented", text, remedy, (member.id,), endpoints=urls)
+
+
+def _refuses_defrag(member: SeenMember) -> bool:
+    return member.is_learner and not is_read_replica(member)
 
 
 def _is_fragmented(member: SeenMember) -> bool:
