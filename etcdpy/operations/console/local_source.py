@@ -66,6 +66,12 @@ class LocalSource:
             return rpc.response.FromString(self._list_alarms(request))
         if not isinstance(request, pb.StatusRequest | pb.MemberListRequest):
             raise EtcdError("the console's report is visible to all users, so it omits checks that need root")
+        if (
+            isinstance(request, pb.MemberListRequest)
+            and self._member.is_learner
+            and not self._member.is_read_replica
+        ):
+            raise EtcdError("only a read replica serves this request as a learner")
         if isinstance(request, pb.MemberListRequest) and request.linearizable:
             self._confirm_read()
         read: Callable[[], Message] = self._status if isinstance(request, pb.StatusRequest) else self._members
