@@ -4,7 +4,7 @@
 #
 #   sh deploy/compose/update.sh [MEMBER...]
 #
-# It updates a member only while all others are healthy. To update a member that is down, name it.
+# It updates a member only while all other voters are healthy. To update a member that is down, name it.
 set -eu
 
 fail() {
@@ -33,6 +33,11 @@ wait_until_healthy() {
     return 1
 }
 
+# is_learner MEMBER ASKED: fails unless the member ASKED confirms it. A flag would not show a promotion.
+is_learner() {
+    docker compose exec -T "$2" etcdctl member list </dev/null 2>/dev/null | grep -q ", started, $1, .*, true$"
+}
+
 config=$(docker compose config)
 export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has already printed its warning
 members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCD_NAME: //p')
@@ -58,7 +63,7 @@ fi
 
 for member in ${*:-$members}; do
     for other in $members; do
-        [ "$other" = "$member" ] || wait_until_healthy "$other" ||
+        [ "$other" = "$member" ] || wait_until_healthy "$other" || is_learner "$other" "$member" ||
             fail "stopped before $member, because $other is not healthy. Repair it, or update it first: sh $0 $other"
     done
     docker compose up --wait --no-deps "$member"
