@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from etcdpy.api.peer.initial_cluster import is_version_reported, resolve_url
 from etcdpy.api.peer.port import peer_client
 from etcdpy.client.errors import EtcdError
-from etcdpy.config.validation import check_initial_cluster
+from etcdpy.config.validation import check_initial_cluster, check_replica
 from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
 from etcdpy.operations.join.decision import (
     Add,
@@ -50,6 +50,7 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
         BootstrapError, ConfigError: the settings conflict with each other or with the cluster.
         OSError: one of the member's addresses cannot be bound.
     """
+    check_replica(config)
     applicant, listed = await _read_settings(config)
     ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
     report = FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16))
@@ -73,8 +74,9 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
     """Keep requesting this learner's promotion until it is a voter. An operator may also promote it.
 
     Raises:
-        ConfigError: a credentials file cannot be read.
+        ConfigError: a credentials file cannot be read, or the member is a read replica.
     """
+    check_replica(member.config)
     waiting = _Waiting(log, "waiting for the promotion to a voter")
     api = ClusterApi(member.config, root_password, log)
     try:
