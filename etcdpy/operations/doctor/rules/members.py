@@ -153,18 +153,18 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
     for member in seen.members:
         if not member.is_learner or is_read_replica(member) or is_backup_learner(member, seen):
             continue
-        state, remove = state_of(member, seen), f"etcdpyctl member remove {member.id:x}"
+        state = state_of(member, seen)
         if not find_quorum(seen).is_confirmed:
             text, remedy = "is a learner.", "Without a quorum it can be neither promoted nor removed."
         elif state is MemberState.WORKS and _can_vote(member, seen):
             text = "is a learner that has caught up, but does not vote."
             remedy = f"Promote it: etcdpyctl member promote {member.id:x}"
-        elif state in (MemberState.DOWN, MemberState.WAITING):  # it cannot tell whether it is a read replica
-            text, remedy = "is a learner that is not in service.", f"If it is not needed: {remove}"
         else:
             what = {MemberState.UNSTARTED: "has never started", MemberState.UNREACHABLE: "was not examined"}
             text = f"is a learner that {what.get(state, 'has a problem')}."
-            remedy = f"Promote it only when it works and has caught up. If it is not needed: {remove}"
+            remedy = f"If it is not needed: etcdpyctl member remove {member.id:x}"
+            if member.status is not None:  # otherwise it may be a read replica
+                remedy = f"Promote it only when it works and has caught up. {remedy}"
         yield _warning(member, "learner", text, remedy)
 
 
