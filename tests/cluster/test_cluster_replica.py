@@ -210,18 +210,28 @@ def test_v2_keys_are_served(candidate, tmp_path):
             assert json.loads(fetch(reader, "/v2/keys/k?quorum=true").text)["node"]["value"] == str(value)
 
 
+def open_watch(client):
+    """Return a stream that watches `k`. On a busy machine, a replica can lose its leader briefly."""
+    streams = []
+
+    def is_created():
+        streams.append(stream := client.watch_stream())
+        stream.create(key=b"k")
+        return stream.wait(lambda: bool(stream.responses))
+
+    eventually(is_created)
+    return streams[-1]
+
+
 def test_a_replica_that_is_cut_off_says_so_and_ends_the_watches_that_need_a_leader(candidate, tmp_path):
     with one_voter_and_a_replica(tmp_path, candidate, candidate, "--max-learners=2") as cluster:
         voter, replica = cluster.members
         plain = add_learner(cluster, "plain", candidate)
         assert not any("plain" in note for note in post(plain, "/console/findings", {})["notes"])
         with raw.Client(replica.endpoint) as client:
-            patient = client.watch_stream()
-            patient.create(key=b"k")
+            patient = open_watch(client)
             client.metadata = (("hasleader", "true"),)
-            requiring = client.watch_stream()
-            requiring.create(key=b"k")
-            assert all(one.wait(lambda one=one: bool(one.responses)) for one in (patient, requiring))
+            requiring = open_watch(client)
 
             cluster.pause(voter)
             eventually(lambda: requiring.ended)
