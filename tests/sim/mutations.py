@@ -470,7 +470,7 @@ FIRST_SEEDS = {
     "read_before_applied": 7,
     "read_locally_on_learner": 8,
     "read_without_quorum": 56,
-    "renew_locally_on_learner": 8,
+    "renew_locally_on_learner": 27,
     "renew_until_stepping_down": 98,
     "repeat_post_on_closed_connection": 3,
     "send_without_comparing": 14,

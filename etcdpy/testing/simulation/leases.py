@@ -37,10 +37,12 @@ class LeaseClient:
     Args:
         stays_at_leader: send renewals only to the leader that granted the lease, and stop when that member
             loses leadership. This is the worst case for the next leader.
+        number: selects the members that the client uses (`World.choose_process`).
     """
 
-    def __init__(self, world: World, *, stays_at_leader: bool) -> None:
+    def __init__(self, world: World, *, stays_at_leader: bool, number: int = 0) -> None:
         self._world, self._clock, self._rng = world, world.clock, world.rng
+        self._number = number
         self._ttl_s = 1
         self._lease_id = 0
         self._granted_index = 0
@@ -60,7 +62,7 @@ class LeaseClient:
         """Renew the lease, or get a new one."""
         if self._granted_index:
             self._check()
-        process = self._world.choose_process()
+        process = self._world.choose_process(self._number)
         leader = self._renews_at
         is_deposed = leader is not None and not (leader.alive and leader.member.is_leader)
         if self._world.is_healed or is_deposed or self._rng.random() < LEAVES:

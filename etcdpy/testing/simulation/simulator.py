@@ -140,6 +140,8 @@ class Simulator:
         self.lease_clients = [
             LeaseClient(world, stays_at_leader=number % 2 == 0) for number in range(LEASE_CLIENTS)
         ]
+        if conditions.has_replica:
+            self.lease_clients[-1] = LeaseClient(world, stays_at_leader=False, number=AT_NEWEST)
         # With a small quota, compact rarely, so that automatic maintenance does most of the work.
         pause_s = 2.0 if conditions.config.quota_backend_bytes else rng.choice((0.1, 0.5))
         self.history_operator = HistoryOperator(world, pause_s)
