@@ -135,7 +135,9 @@ class Simulator:
         if conditions.has_replica:
             self.clients.append(KeyClient(world, AT_NEWEST, self.history, replace(workload, read_share=0.7)))
         refusals = rng.choice((0.0, 0.1))
-        self.watchers = [WatchClient(world, refusals) for _ in range(2)]
+        self.watchers = [
+            WatchClient(world, refusals, uses_newest=one) for one in (False, conditions.has_replica)
+        ]
         self.groups = [GroupClient(world, conditions.pause_s) for _ in range(rng.choice((0, 1, 2)))]
         self.lease_clients = [
             LeaseClient(world, stays_at_leader=number % 2 == 0) for number in range(LEASE_CLIENTS)

@@ -29,14 +29,16 @@ class WatchClient:
 
     Args:
         refusals: fraction of deliveries that the client rejects, simulating a full buffer.
+        uses_newest: watch only at the newest member, and so stay at a learner through its promotion.
     """
 
-    def __init__(self, world: World, refusals: float) -> None:
+    def __init__(self, world: World, refusals: float, *, uses_newest: bool = False) -> None:
         self._world, self._clock, self._rng, self._stores = world, world.clock, world.rng, world.store_checker
         self._refusals = refusals
+        self._uses_newest = uses_newest
         self._process: Process | None = None
         self._watcher: Watcher | None = None
-        self._began_at_replica = False
+        self._is_at_replica = False
         self.last_revision = FIRST_REVISION - 1
         """The last revision whose events have all arrived."""
         self._remaining_records: list[bytes] = []
@@ -47,13 +49,20 @@ class WatchClient:
         process, watcher = self._process, self._watcher
         if process is None or watcher is None or not process.alive:
             self._begin()
-        elif self._rng.random() < MOVES or process.machine.database.is_faulty:
+        elif self._wants_to_move(process) or process.machine.database.is_faulty:
             process.member.state.hub.cancel(watcher)
             self._begin()
         self._clock.later(0.1 + 0.5 * self._rng.random(), self.check_member)
 
+    def _wants_to_move(self, process: Process) -> bool:
+        if self._uses_newest:
+            return process.machine is not next(reversed(self._world.machines.values()))
+        return self._rng.random() < MOVES
+
     def _begin(self) -> None:
-        self._process, self._watcher = self._rng.choice(list(self._world.machines.values())).process, None
+        machines = list(self._world.machines.values())
+        machine = machines[-1] if self._uses_newest else self._rng.choice(machines)
+        self._process, self._watcher, self._is_at_replica = machine.process, None, False
         if (
             self._process is not None
             and not self._process.api.guard.refusal
@@ -61,7 +70,6 @@ class WatchClient:
         ):
             hub = self._process.member.state.hub
             self._watcher = hub.watch(ALL_KEYS, ALL_KEYS, self.last_revision + 1, watch_id=1, sink=self)
-            self._began_at_replica = self._process.member.is_read_replica
 
     @property
     def _is_at_faulty_member(self) -> bool:
@@ -84,8 +92,8 @@ class WatchClient:
     def _count_delivery(self) -> None:
         assert self._process is not None, "a watcher without a member got events"
         count_at_replica(self._process, "watch event")
-        if self._began_at_replica and not self._process.member.is_learner:
-            self._began_at_replica = False
+        was_replica, self._is_at_replica = self._is_at_replica, self._process.member.is_read_replica
+        if was_replica and not self._process.member.is_learner:
             self._world.events["replica: watch through its promotion"] += 1
 
     def _resume(self, process: Process | None) -> None:
