@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 RANGE = "/etcdserverpb.KV/Range"
 LAST_PING = b"the last"

@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 PORTS = ("client", "peer")
 # For each port, a path that accepts a body, and one that responds to GET.

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from tests.attacks.harness import AttackedServer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"

@@ -15,7 +15,7 @@ from tests.support.groups import sized
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 TXN = "/etcdserverpb.KV/Txn"
 # The default of `--max-txn-ops`.

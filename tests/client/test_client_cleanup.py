@@ -21,7 +21,6 @@ from tests.support.waiting import eventually, wait_until
 if TYPE_CHECKING:
     from etcdpy.testing.servers import Etcd
 
-pytestmark = pytest.mark.lengthy
 
 TIMEOUT_S = 30.0
 INTERRUPTIONS = 2

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from etcdpy.testing.servers import Cluster, Servers
     from tests.client.conftest import Connect
 
-pytestmark = pytest.mark.lengthy
-
 
 @pytest.fixture(scope="module")
 def cluster(either_servers: Servers) -> Iterator[Cluster]:

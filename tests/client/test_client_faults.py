@@ -5,15 +5,12 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
-import pytest
-
 from etcdpy.client import Client, EtcdError, prefix
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from etcdpy.testing.servers import Servers
 
-pytestmark = pytest.mark.lengthy
 
 KILLS = 3
 TIMEOUT_S = 30.0

@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.lengthy
-
 PROGRAM = Path(__file__).with_name("forking_program.py")
 
 

@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from etcdpy import embed
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.lengthy
 
 SMALL_LOG = ("--snapshot-count=100", "--snapshot-catchup-entries=20", "--strict-reconfig-check=false")
 LOGINS = 30

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 SKIP_VERIFY = "--discovery-insecure-skip-tls-verify"
 

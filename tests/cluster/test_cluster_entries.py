@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-pytestmark = pytest.mark.lengthy
 
 UNKNOWN_KIND = encode_varint(20_000 << 3 | 2) + b"\0"
 

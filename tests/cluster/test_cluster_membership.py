@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.lengthy
 
 DEADLINE_S = 20.0
 

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
     from etcdpy.server.proposals import Result
 
-pytestmark = pytest.mark.lengthy
 
 # A member without a leader campaigns at least once in two election timeouts.
 CAMPAIGNS = 5

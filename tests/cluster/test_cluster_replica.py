@@ -27,7 +27,7 @@ from tests.support.quorum import MixedCluster
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 FLAGS = ("--unsafe-no-fsync", "--bcrypt-cost=4")
 SERVES = "--learner-serves-clients"

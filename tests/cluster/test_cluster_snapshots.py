@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from etcdpy.server.state import State
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.lengthy
 
 SMALL_LOG = ("--snapshot-count=100", "--snapshot-catchup-entries=20", "--strict-reconfig-check=false")
 

@@ -23,7 +23,7 @@ from tests.support.server import Server
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 MIB = 1 << 20
 PUTS_MAX = 10_000

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 KEY = b"the key"
 OUTVOTED, DISAGREEMENTS = "etcdpy_db_outvoted", "etcdpy_db_disagreements"

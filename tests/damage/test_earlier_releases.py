@@ -24,7 +24,7 @@ from tests.support.programs import Kind
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 ROOT = Path(__file__).parents[2]
 # This release does not open the data of a cluster of version 3.7.

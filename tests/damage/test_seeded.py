@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 TABLES = [name.decode() for name in (*NAMES.values(), TAILS_NAME) if name != NAMES[Bucket.HISTORY]]
 SITUATIONS = list(itertools.product(("leader", "follower", "learner"), ("stopped", "running")))

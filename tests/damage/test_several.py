@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 OFTEN = "--scrub-period=500ms"
 KEYS = (b"one", b"two", b"three")

@@ -6,7 +6,7 @@ from etcdpy.testing.ports import free_ports
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import finding
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 
 def test_doctor_finds_an_expiring_peer_client_certificate(own_stage):  # noqa: F811

@@ -21,7 +21,6 @@ def crash(server: Server) -> None:
     assert server.wait() == -signal.SIGSEGV
 
 
-@pytest.mark.lengthy
 def test_only_a_crash_causes_a_check(candidate: Kind, tmp_path: Path) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
     with Server(candidate, tmp_path) as server:

@@ -14,7 +14,6 @@ from tests.support.programs import Kind
 from tests.support.server import Server
 
 
-@pytest.mark.lengthy
 def test_a_discarded_tail_is_logged(candidate: Kind, tmp_path: Path) -> None:
     with Server(candidate, tmp_path) as server:
         server.stop()

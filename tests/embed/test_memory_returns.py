@@ -28,7 +28,6 @@ from tests.support.waiting import SECONDS_MAX, eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = pytest.mark.lengthy
 
 # What a member keeps, up to a limit: the raft log, the v2 history, tokens, hashes and parsed headers.
 KEPT = {"Entry", "Event", "NodeView", "AuthInfo", "CompactionHash", "Route"}

@@ -11,7 +11,7 @@ from etcdpy.client import Client
 from tests.support.programs import Kind, clean_environment
 from tests.support.server import Server
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 SIMULATE = (sys.executable, str(Path(__file__).parents[1] / "support" / "other_systems.py"))
 PROGRAM = """

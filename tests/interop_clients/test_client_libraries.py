@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
     from tests.interop_clients.endpoints import Endpoint
 
-pytestmark = pytest.mark.lengthy
 
 NPM_PACKAGE = "etcd3@1.1.2"
 

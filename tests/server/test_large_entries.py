@@ -14,7 +14,7 @@ from etcdpy.server.errors import CallerDeadline, Timeout, TooManyRequests
 from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
 from tests.server.three_members import LEASE, ThreeMembers
 
-pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
 ROWS_MAX = 6
 KEYS = 600

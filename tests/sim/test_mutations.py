@@ -12,7 +12,7 @@ from tests.sim.mutations import MUTATIONS, SEEDS_MAX, TURNS, seeds_until_found
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-pytestmark = [pytest.mark.patches, pytest.mark.lengthy]
+pytestmark = pytest.mark.patches
 
 # These bugs take many seeds or turns. The first only has an effect if a disconnected leader receives a read
 # between its successor's first write and its own resignation.

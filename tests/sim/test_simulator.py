@@ -19,7 +19,7 @@ from tests.support.groups import sized
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
 SEEDS, TURNS = sized(10, 30), 5000
 # The rarest events take dozens of seeds, so only the full form waits for them.

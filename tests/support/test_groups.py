@@ -8,8 +8,6 @@ import pytest
 from tests.support.groups import installed_program
 from tests.support.programs import reference_kind
 
-pytestmark = pytest.mark.lengthy
-
 TESTS = """
 import pytest
 from tests.support.groups import needs, sized
@@ -31,7 +29,6 @@ def test_condition(): ...
 @pytest.mark.parametrize("size", [sized(1, 9)])
 def test_size(size): ...
 
-@pytest.mark.lengthy
 def test_lengthy(): ...
 
 @pytest.mark.slow

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
     from etcdpy.net.http1.messages import Request
 
-pytestmark = pytest.mark.lengthy
 
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
 DEADLINE_S = 20

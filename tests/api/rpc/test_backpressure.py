@@ -36,8 +36,6 @@ from tests.api.rpc.test_gateway import HttpPeer, b64
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.lengthy
-
 KIB, MIB = 1 << 10, 1 << 20
 RANGE, RANGE_STREAM, PUT, TXN = (f"/etcdserverpb.KV/{one}" for one in ("Range", "RangeStream", "Put", "Txn"))
 LIMIT = 16 * MIB

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.listeners import Listeners
     from tests.api.rpc.fakes import FakeMember
 
-pytestmark = pytest.mark.lengthy
 
 MIB = 1024 * 1024
 RANGE = "/etcdserverpb.KV/Range"

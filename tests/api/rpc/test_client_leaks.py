@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.listeners import Listeners
     from tests.api.rpc.fakes import FakeMember
 
-pytestmark = pytest.mark.lengthy
 
 RANGE = "/etcdserverpb.KV/Range"
 REVOKE = "/etcdserverpb.Lease/LeaseRevoke"

@@ -31,7 +31,7 @@ from tests.support.programs import clean_environment
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 OPERATIONS, REQUEST_BYTES = 8, 20_000
 LOW = (*QUICK, f"--max-txn-ops={OPERATIONS}", f"--max-request-bytes={REQUEST_BYTES}")

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from etcdpy.client.rpcs import BidirectionalRpc
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 SECONDS_MAX = 30.0
 OURS = (sys.executable, "-m", "etcdpy.commands.ctl.main")

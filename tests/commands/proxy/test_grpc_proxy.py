@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 WAIT_S = 20.0
 WATCHERS = 1000

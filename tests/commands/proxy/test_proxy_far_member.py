@@ -7,7 +7,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.proxy.conftest import ROUND_TRIP_S
 from tests.commands.proxy.held_member import WAIT_S, HeldMember
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 ITEMS = 2 * int(WAIT_S / ROUND_TRIP_S)
 

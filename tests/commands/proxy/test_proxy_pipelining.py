@@ -9,7 +9,7 @@ from etcdpy.commands.proxy.grpc.renewals import STREAMS_MAX, UNANSWERED_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 # More than the proxy's limit of concurrent large reads, and few enough for the smallest memory budget.
 READS = 40

@@ -9,7 +9,7 @@ from tests.support.client import Client as RawClient
 from tests.support.proxies import GrpcProxy
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 WAIT_S = 30
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 
 def restore_flags(server: Server) -> list[str]:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from .conftest import StoppedServer, Utl
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 STEPS_MIN, STEPS_MAX = 10, 60
 NAMES = b"alarm auth authRoles authUsers cluster key lease members members_removed meta".split()

@@ -11,8 +11,6 @@ from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lo
 from tests.support.backups import sample_snapshot
 from tests.support.groups import sized
 
-pytestmark = pytest.mark.lengthy
-
 # Sends a signal at every n-th step, each in a process of its own. A step is a use of a file or a report of
 # progress. The sort gets so little memory that it needs temporary files. The last arguments are the command.
 SCRIPT = """

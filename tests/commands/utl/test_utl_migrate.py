@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from .conftest import StoppedServer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 
 def stored_version(directory: Path) -> bytes | None:

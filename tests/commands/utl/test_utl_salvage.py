@@ -51,8 +51,6 @@ from tests.releases import stored_data
 from tests.releases.surface import RELEASES
 from tests.support.groups import sized
 
-pytestmark = pytest.mark.lengthy
-
 BLOCK = 4096
 BUMP = "--bump-revision=2000000000"
 

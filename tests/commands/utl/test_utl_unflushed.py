@@ -1,14 +1,10 @@
 """Commands that read only a member's database warn if its log has later writes."""
 
-import pytest
-
 from etcdpy.commands.utl.unflushed import UNFLUSHED
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.programs import candidate_kind
 from tests.support.server import Server
-
-pytestmark = pytest.mark.lengthy
 
 
 def test_the_database_of_a_killed_member_gets_a_warning_until_a_start_has_completed_it(utl, tmp_path):

@@ -18,8 +18,6 @@ from tests.net.tls.handshakes import handshake, presenting
 from tests.net.tls.table import ACCEPTED, REFUSED, TOLERATED
 from tests.support.groups import examples, sized
 
-pytestmark = pytest.mark.lengthy
-
 PLAIN = "cfssl: ECDSA"
 VERSIONS = [ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2]
 

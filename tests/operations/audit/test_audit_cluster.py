@@ -23,7 +23,7 @@ from tests.operations.audit.auditing import PASSWORD, delete, never, put, read_l
 from tests.support.client import OPTIONS, UNARY, Client
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 USERS = ("ann", "bob", "eve")
 # The gateway's path for each type of request.

@@ -27,7 +27,7 @@ from tests.operations.audit.auditing import (
 from tests.support.client import Client, Refusal
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 OK = {"code": "OK", "outcome": "changed"}
 READ = {"code": "OK", "outcome": "unchanged"}

@@ -19,7 +19,7 @@ from etcdpy.testing.simulation.machine import EPOCH_S, Process
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
 
-pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
 LOSS_S_MAX = 10.0
 LITTLE_MEMORY = ArchiverLimits(segment_bytes=3000, memory_bytes_max=3000)

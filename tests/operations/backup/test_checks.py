@@ -20,7 +20,7 @@ from tests.operations.backup.archives import History
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
 
-pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
+pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
 CHECK_S = 10.0  # stands for the hour
 INTERVAL_S = 0.5

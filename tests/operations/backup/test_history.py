@@ -19,7 +19,7 @@ from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.programs import old_kind
 from tests.support.server import Server
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 ROOTS = count()
 ODD = b"it's $HOME \"\\ \x1b[2J\n\xc2\x9b\xff"

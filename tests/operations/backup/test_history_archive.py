@@ -28,7 +28,7 @@ from tests.releases.stored_archive import KEY
 from tests.releases.test_stored_archive import OF_RELEASES, name_of
 from tests.support.server import Server
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from tests.support.scrape import scrape
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 PRIVATE, PUBLIC = generate_identity()
 ENCRYPTED = f"--backup-recipient={PUBLIC}"
 

@@ -8,7 +8,6 @@ from etcdpy.operations.backup.encryption import Recipients, generate_identity
 from etcdpy.testing.simulation import backups
 from tests.operations.backup.simulated import ArchivedCluster
 
-pytestmark = pytest.mark.lengthy
 CURRENT, OTHER = generate_identity()[1], generate_identity()[1]
 
 

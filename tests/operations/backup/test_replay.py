@@ -27,8 +27,6 @@ from etcdpy.state.mvcc.records import encode_main
 from etcdpy.storage.backend import Backend, Bucket
 from tests.operations.backup.recording import Content, record
 
-pytestmark = pytest.mark.lengthy
-
 
 @pytest.fixture
 def state(tmp_path):

@@ -14,8 +14,6 @@ from tests.commands.utl.conftest import Utl
 from tests.commands.utl.test_utl_interruption import SCRIPT
 from tests.support.groups import sized
 
-pytestmark = pytest.mark.lengthy
-
 SIGNALS = (signal.SIGKILL, signal.SIGINT, signal.SIGTERM, signal.SIGKILL, signal.SIGHUP)
 
 

@@ -111,7 +111,6 @@ def test_the_manual_lists_the_table():
 
 
 @pytest.mark.cluster
-@pytest.mark.lengthy
 def test_doctor_finds_the_only_member_with_a_backup(own_stage, tmp_path):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     odd = cluster.members[1]

@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.lengthy
 
 Row = tuple[bytes, bytes]
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"long" * 200]

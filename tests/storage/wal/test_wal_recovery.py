@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.lengthy
 
 START = SnapshotRecord()
 SEGMENT_BYTES = 8192

@@ -23,7 +23,6 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = pytest.mark.lengthy
 
 pytest_plugins = ["pytester"]
 
