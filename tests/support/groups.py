@@ -106,7 +106,9 @@ def is_in_quick_run(path: Path) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    return True if _is_quick_run(config) and not is_in_quick_run(collection_path.resolve()) else None
+    path = collection_path.resolve()
+    is_left_out = _is_quick_run(config) and path.is_relative_to(TESTS) and not is_in_quick_run(path)
+    return is_left_out or None  # False would overrule pytest's own reasons
 
 
 def pytest_configure(config: pytest.Config) -> None:

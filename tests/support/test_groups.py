@@ -29,8 +29,6 @@ def test_condition(): ...
 @pytest.mark.parametrize("size", [sized(1, 9)])
 def test_size(size): ...
 
-def test_lengthy(): ...
-
 @pytest.mark.slow
 def test_long(): ...
 
@@ -46,16 +44,14 @@ SECOND = {"test_fixture", "test_either[reference]", "test_condition"}
     ("arguments", "expected"),
     [
         ([], FIRST),
-        (["."], {*FIRST, "test_lengthy"}),
-        (["-m", "lengthy"], {"test_lengthy"}),
         (["-m", "external"], SECOND),
-        (["-m", "not slow"], {*FIRST, "test_lengthy", *SECOND}),
+        (["-m", "not slow"], FIRST | SECOND),
         (["-m", "slow"], {"test_size[9]", "test_long", "test_long_external"}),
     ],
 )
 def test_option_selects_its_groups(tmp_path, pytestconfig, monkeypatch, arguments, expected):
     (tmp_path / "test_some.py").write_text(TESTS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n sized\n external\n lengthy\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n sized\n external\n")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setenv("PYTHONPATH", str(pytestconfig.rootpath), prepend=":")
     command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.support.groups", *arguments]

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from tests.support.groups import TESTS, is_in_quick_run, quick_paths
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.groups import TESTS, is_in_quick_run, pytest_ignore_collect, quick_paths
 
 
 def test_each_line_names_tests():
@@ -17,7 +21,16 @@ def test_each_part_of_the_product_has_tests_in_it():
     assert [part for part in parts if not is_in_quick_run(part)] == [needs_root]
 
 
-def test_other_files_are_left_out():
-    assert is_in_quick_run(TESTS / "raft" / "test_raft_node.py")
-    assert not is_in_quick_run(TESTS / "server" / "test_volumes.py")
-    assert not is_in_quick_run(TESTS / "docker")
+@pytest.mark.parametrize(
+    ("options", "is_left_out"),
+    [
+        ({}, True),
+        ({"file_or_dir": ["tests"]}, False),
+        ({"markexpr": "slow"}, False),
+        ({"keyword": "a"}, False),
+    ],
+)
+def test_other_files_are_left_out_only_without_options(options, is_left_out):
+    config = SimpleNamespace(getoption=options.get)
+    assert not pytest_ignore_collect(TESTS / "raft" / "test_raft_node.py", config)
+    assert bool(pytest_ignore_collect(TESTS / "server" / "test_volumes.py", config)) is is_left_out

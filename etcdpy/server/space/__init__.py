@@ -1,6 +1,6 @@
 """Keeps a member from exceeding its quota or filling its disks.
 
-space                   creates the tasks, and runs them once per heartbeat interval
+space                   creates the tasks, and runs them at each housekeeping
 volumes                 measures free disk space, warns, and rejects writes that would fill the disk
 thresholds              when free space counts as low
 delete_size             estimates the disk space that a delete needs

@@ -58,7 +58,7 @@ class Space:
         )
 
     def tick(self, now: float) -> None:
-        """Start the tasks that are due. Called once per heartbeat interval."""
+        """Start the tasks that are due. Called at each housekeeping."""
         written = self._log_metrics.written_bytes
         if now >= self._measure_at or written >= self._measure_at_bytes or not self._is_ample():
             self._measure_at, self._measure_at_bytes = now + QUIET_MEASURE_S, written + QUIET_MEASURE_BYTES
