@@ -97,7 +97,12 @@ def write(text: bytes | str) -> None:
     data = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
     try:
         sys.stdout.flush()
-        sys.stdout.buffer.write(data)
+        while data:
+            # With PYTHONUNBUFFERED, a full disk or a signal can end a write early without an error.
+            written = sys.stdout.buffer.write(data)
+            if written is None:
+                raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+            data = data[written:]
         sys.stdout.buffer.flush()
     except OSError as error:
         if error.errno in (errno.EPIPE, errno.EINVAL):  # a broken pipe on Windows, which has no SIGPIPE

@@ -27,7 +27,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.operations.backup.rolling_back import LISTS, PATIENT, QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
-from tests.support.programs import clean_environment
+from tests.support.programs import clean_environment, with_limit
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 
@@ -153,6 +153,18 @@ def test_a_dump_without_temporary_space(scene, monkeypatch):
     assert "set TMPDIR" in scene.errors
 
 
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+def test_a_dump_that_is_cut_short_fails(scene, unbuffered):
+    scene.put(large="v" * 10_000)
+    limited = (*with_limit("RLIMIT_FSIZE", 4096), *scene.process("dump", scene.prefix))
+    # The limit would also cut a bytecode file short.
+    environment = clean_environment(PYTHONUNBUFFERED=unbuffered, PYTHONDONTWRITEBYTECODE="1")
+    with scene.file.open("wb") as file:
+        done = subprocess.run(limited, stdout=file, stderr=subprocess.PIPE, env=environment, check=False)
+    assert done.returncode == 1
+    assert b"write /dev/stdout: file too large" in done.stderr
+
+
 def test_preview_check_result_and_undo(scene):
     scene.client.put(scene.root[:-1] + b"0", "outside")
     now, root = scene.put(changed="red", same="1", extra="x"), scene.prefix
@@ -193,6 +205,17 @@ def test_the_undo_command_and_writes_of_others(scene):
     scene.before_write(lambda: None)
     scene.before_write(lambda: scene.put(between="theirs"))
     assert "may revert their writes" in scene.report("--yes")["notes"][0]
+
+
+@pytest.mark.parametrize("names", [["a\0b"], ["a\0b/c", "a\0b/d"]], ids=["key", "folder"])
+def test_the_undo_command_has_no_byte_that_a_shell_drops(scene, names):
+    scene.put(a="other")
+    scene.save(dict.fromkeys(names, "new"))
+    report = scene.report("--yes")
+    assert f" rollback {scene.prefix}a --prefix " in report["undo_command"]
+    assert "shorter prefix" in report["notes"][0]
+    scene.run(*shlex.split(report["undo_command"])[1:], "--yes")
+    assert scene.keys == {"a": "other"}
 
 
 def test_copy_and_seed(scene):

@@ -155,6 +155,11 @@ def _add_undo_command(
 ) -> None:
     # The revision before our first write is later than the baseline if others wrote during the preview.
     before = Target(min(revisions) - 1)
+    if b"\0" in selection.key:
+        selection = Selection(selection.key.partition(b"\0")[0], is_prefix=True)
+        report.notes.append(
+            "An argument cannot contain the byte 0, so the command has a shorter prefix. Read its preview."
+        )
     asking = replace(options, values={**options.values, "yes": False})
     report.undo_command = continuing_command(asking, selection, before, max(revisions))
     if report.plan.has_other_writes(revisions):
