@@ -29,10 +29,15 @@ def yaml_tokens(text: str) -> Iterator[Token]:
         raise FileError(line_at(text, found.start()), problem)
     # Without the final newline, which some editors drop, a block at the end would have another value.
     text = text if text.endswith("\n") else text + "\n"
+    line = 1
     try:
-        yield from _convert_events(text)
+        for token in _convert_events(text):
+            line = token.line
+            yield token
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, text) from None
+    except (ValueError, OverflowError):  # PyYAML raises these without a position
+        raise FileError(line, "invalid escape sequence, tag or directive in or after this line") from None
 
 
 def _convert_events(text: str) -> Iterator[Token]:
