@@ -44,7 +44,8 @@ async function* readPages(prefix, revision, signal) {
     if (!more) {
       return;
     }
-    request.revision ||= header.revision;
+    // A link can have the revision "0", which also means now.
+    request.revision = Number(request.revision) > 0 ? request.revision : header.revision;
     request.key = encodeBytes(`${atob(kvs.at(-1).key)}\0`);
   }
 }
