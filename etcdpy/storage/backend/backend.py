@@ -100,6 +100,7 @@ class Backend(Layers):
         """The error that has stopped all writes, or None."""
         self._closed = False
         self._flushes = FlushQueue()
+        self._unflushed = UnflushedSize(self.database.tally)
         self._spare = Spare(path.parent)
         self.waits_for_room = False
         self.is_space_short = False
