@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, cast
 from zlib import crc32
 
 from etcdpy.storage.backend import BackendClosed, BackendCorrupt, BackendError, Bucket, DamagedRecord
+from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.checksums import record_crc, record_sum
 from etcdpy.storage.backend.committer import call_all, ignore
+from etcdpy.storage.backend.flush_schedule import INTERVAL_S, OPERATIONS_MAX, FlushSchedule
 from etcdpy.storage.backend.metrics import BackendMetrics
 from etcdpy.testing.simulation.database import Database, Tables, View
 
@@ -44,7 +46,6 @@ _REPLICATED = frozenset(Bucket) - {
 }
 # Buckets whose deletions count towards the digest, because they come from log entries, not compaction.
 _REMOVALS_COUNT = _REPLICATED - {Bucket.KEY}
-FLUSH_INTERVAL_S = 0.1
 # A fetch takes up to this long, so that later ones often overtake it.
 FETCH_S_MAX = 0.01
 # This share of the fetches is not started, and as many again end early and take ten times as long.
@@ -62,14 +63,15 @@ class MemoryBackend(Tables):
         on_record: called with every record of the KEY bucket when it is written, unless it is faulty.
         digests_records: whether the digest covers the records. It must not if a database may be copied that
             once had a wrong record. `on_record` still checks each of them.
+        small_batch_wait_s: how long a small batch may wait for its flush.
     """
 
     growth_bytes = 0
-    is_cold = False
+    is_cold = is_space_short = False
     lack_of_room: BackendError | None = None
     failure: BackendError | None = None
     path = Path("/member/snap/db")
-    pending_operations = open_operations = 0
+    open_operations = 0
     flushed_batches = 0
 
     def __init__(
@@ -79,6 +81,7 @@ class MemoryBackend(Tables):
         on_record: Callable[[bytes, bytes], None],
         *,
         digests_records: bool = True,
+        small_batch_wait_s: float = 0.0,
     ) -> None:
         super().__init__(database)
         self.metrics = BackendMetrics()
@@ -89,8 +92,8 @@ class MemoryBackend(Tables):
         self._changes: list[Change] = []
         self._frozen: tuple[list[Change], int, int, int] | None = None
         self._waiting: list[Done] = []
-        self._flushed_at = 0.0
-        self._flushed_index = database.index
+        self._small_batch_wait_s = small_batch_wait_s
+        self._schedule = FlushSchedule(INTERVAL_S, small_batch_wait_s, OPERATIONS_MAX, database.index)
         self.consistent_index = database.index
         self.consistent_term = database.term
         self.digest = database.digest
@@ -267,11 +270,29 @@ class MemoryBackend(Tables):
     def is_flushing(self) -> bool:
         return self._frozen is not None
 
+    @property
+    def pending_operations(self) -> int:
+        """The number of unflushed changes. Where batches do not wait, no work waits for them either."""
+        if not self._small_batch_wait_s:
+            return 0
+        return len(self._changes) + (0 if self._frozen is None else len(self._frozen[0]))
+
     def should_flush(self, now: float) -> bool:
-        if self._frozen is not None or now - self._flushed_at < FLUSH_INTERVAL_S:
+        if self._frozen is not None:
             return False
-        self._flushed_at = now
-        return bool(self._changes) or self.consistent_index != self._flushed_index
+        if not self._schedule.is_due(now, len(self._changes), self.consistent_index) or self._may_wait(now):
+            return False
+        self._schedule.record_flush(now)
+        return True
+
+    def _may_wait(self, now: float) -> bool:
+        if self.is_space_short or not self._small_batch_wait_s:
+            return False
+        batch = Batch()
+        for bucket, key, value in self._changes:
+            if bucket != _SUMS:  # a real flush computes the checksums itself
+                batch.values[bucket][key] = value
+        return self._schedule.may_wait(now, batch, self.consistent_index)
 
     def flush(self, done: Done = ignore) -> None:
         if self._frozen is not None:
@@ -301,7 +322,7 @@ class MemoryBackend(Tables):
             database = self._database
             database.apply(changes)
             database.index, database.term, database.digest = index, term, digest
-            self._flushed_index = index
+            self._schedule.flushed_index = index
             self.flushed_batches += 1
             self._fetched_view = None
 

@@ -109,6 +109,7 @@ class World:
         has_divergence: one member may go wrong without noticing (see `divergence`).
         ever_damaged: the members whose database has been hit by a fault.
         is_cold: the databases are larger than memory, so entries and background work wait for fetches.
+        small_batch_wait_s: how long a small batch may wait for its flush.
         is_healed: the run is ending. No more faults occur, and clients and operators make no more changes.
     """
 
@@ -128,6 +129,7 @@ class World:
     ever_damaged: set[int] = field(default_factory=set)
     is_healed: bool = False
     is_cold: bool = False
+    small_batch_wait_s: float = 0.0
 
     @property
     def events(self) -> Counter[str]:
@@ -309,6 +311,7 @@ class SimDatabases:
             process.flush_later,
             process.world.store_checker.record,
             digests_records=not process.world.has_divergence,
+            small_batch_wait_s=process.world.small_batch_wait_s,
         )
         if process.world.is_cold:
             backend.make_cold(process.world.rng, process.platform.loop.call_later)

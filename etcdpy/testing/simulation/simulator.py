@@ -21,6 +21,7 @@ from etcdpy.server.space_report import has_room
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.flush_schedule import SMALL_BATCH_WAIT_S
 from etcdpy.testing.simulation import backups, bulk, damage
 from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
 from etcdpy.testing.simulation.clients import CallHistory, GroupClient, KeyClient, Workload
@@ -57,6 +58,8 @@ DAMAGE_SEEDS, FIRST_DAMAGE_SEED = 13, 9
 DIVERGENCE_SEEDS, FIRST_DIVERGENCE_SEED = 17, 14
 # In the last two of every 7 seeds, the databases are larger than memory.
 COLD_SEEDS, FIRST_COLD_SEED = 7, 5
+# In these ten of every 23 seeds, small batches wait for their flush, as they do by default.
+WAITING_SEEDS, WITH_WAIT = 23, range(5, 15)
 
 
 class Failed(Exception):
@@ -98,6 +101,8 @@ class Simulator:
         )
         self.world = World(self.clock, rng, self.network, self.raft_checker, StoreChecker(), self._note)
         self.world.is_cold = seed % COLD_SEEDS >= FIRST_COLD_SEED
+        if seed % WAITING_SEEDS in WITH_WAIT:
+            self.world.small_batch_wait_s = SMALL_BATCH_WAIT_S
         self._conditions = conditions = Conditions(self.world, seed)
         has_divergence = has_divergence or (
             seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not has_backup and not has_damage
