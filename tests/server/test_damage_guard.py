@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager
 from itertools import product
+from unittest.mock import patch
 
 import pytest
 from grpc import StatusCode, aio
@@ -16,6 +17,7 @@ from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.proto import health_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import raft_loop
+from etcdpy.server.agreement.comparison import Comparison
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.damage import Cause, Phase
 from etcdpy.server.damage_guard import DamageGuard
@@ -92,14 +94,16 @@ async def received(stream):
 @asynccontextmanager
 async def damaged(directory, size=1):
     """Yield a scene in which the record of b is damaged, and nothing has noticed. No repair is made."""
-    async with cluster(directory, size, auto_maintenance=False, scrub_period_s=0) as servers:
-        server = next((one for one in servers if one is not leader_of(servers)), servers[0])
-        async with aio.insecure_channel(address(server)) as channel:
-            scene = Scene(channel, server)
-            for key in (b"a", b"b", b"c"):
-                await scene.put(key)
-            await scene.damage(b"b")
-            yield scene
+    # The members would otherwise compare their checksums, and might find the damage before the test does.
+    with patch.object(Comparison, "tick", lambda *_: None):
+        async with cluster(directory, size, auto_maintenance=False, scrub_period_s=0) as servers:
+            server = next((one for one in servers if one is not leader_of(servers)), servers[0])
+            async with aio.insecure_channel(address(server)) as channel:
+                scene = Scene(channel, server)
+                for key in (b"a", b"b", b"c"):
+                    await scene.put(key)
+                await scene.damage(b"b")
+                yield scene
 
 
 @run_async
