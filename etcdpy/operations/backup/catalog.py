@@ -148,6 +148,8 @@ class Catalog:
             return "continues no other one, so its cluster may have been bootstrapped on empty volumes"
         for other in earlier:
             end = other.newest()
+            if end is None and names.timeline_name(other.id) in other.problems:
+                return f"may be older than timeline {other.id}, which cannot be read"
             if other.timeline.parent == latest.id or (end and end.time_ns > latest.timeline.created_ns):
                 return f"began before timeline {other.id} ended"
         return ""

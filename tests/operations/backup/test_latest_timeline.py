@@ -2,6 +2,7 @@
 
 import pytest
 
+from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.errors import NotRestorableError
 from etcdpy.operations.backup.format import Timeline
@@ -60,4 +61,14 @@ def test_clock_that_is_behind_does_not_make_the_parent_the_latest(archive):
     begin(archive, SECOND_ID, 40, TIMELINE_ID)
     begin(archive, THIRD_ID, 30, SECOND_ID)
     with pytest.raises(NotRestorableError, match=f"began before timeline {THIRD_ID} ended"):
+        latest(archive)
+
+
+def test_timeline_of_unknown_age_may_be_the_latest(archive):
+    begin(archive, SECOND_ID, 30, TIMELINE_ID)
+    begin(archive, THIRD_ID, 40, SECOND_ID)
+    for name in (names.timeline_name(THIRD_ID), names.manifest_name(THIRD_ID, 40)):
+        archive.store.delete(name)
+        archive.store.create(name, b"damaged")
+    with pytest.raises(NotRestorableError, match=f"may be older than timeline {THIRD_ID}"):
         latest(archive)
