@@ -30,6 +30,7 @@ from etcdpy.operations.doctor.peer_ports import ask_peer_port, is_at_other_serve
 from etcdpy.operations.doctor.sockets import is_local, unix_s
 from etcdpy.operations.doctor.sources import AUTH_ERRORS, RemoteSource
 from etcdpy.operations.doctor.visits import Visit, error_text, hash_all, hash_if_cheap
+from etcdpy.server.report.container import has_container_network
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -115,6 +116,7 @@ class _Examination:
             is_auth_enabled=True if needs_login else False if False in shown else None,
             login_failure=login_failure,
             client_certificates=certificates_in(tls.cert, tls.ca) if tls and not local else (),
+            has_container_network=has_container_network(),
         )
 
     def _examine(self, listed: Sequence[pb.Member]) -> int:

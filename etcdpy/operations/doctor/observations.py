@@ -370,6 +370,7 @@ class Observations:
         committed_before: the highest commit index at the start of the examination.
         is_auth_enabled: None if no member revealed it.
         client_certificates: the certificates that doctor itself connected with.
+        has_container_network: doctor itself runs in a container that does not use the host's network.
     """
 
     now: float
@@ -382,3 +383,4 @@ class Observations:
     is_auth_enabled: bool | None = None
     login_failure: Failure | None = None
     client_certificates: tuple[Certificate, ...] = ()
+    has_container_network: bool = False

@@ -26,7 +26,8 @@ def contained(number, reached_at="127.0.0.1", name="m{}", has_container_network=
 
 @pytest.mark.parametrize("reached_at", ["127.0.0.1", "localhost", "0.0.0.0", "m{}"])
 def test_the_compose_cluster_is_healthy_and_its_open_ports_are_notes(reached_at):
-    found = report(*(contained(number, reached_at) for number in (1, 2, 3)))
+    members = [contained(number, reached_at) for number in (1, 2, 3)]
+    found = report(*members, has_container_network=reached_at == "m{}")
     assert (found.level, found.findings) == (Severity.HEALTHY, ())
     clients, peers = found.notes
     assert clients.startswith("Clients of m1, m2, m3 need no login.")
@@ -47,6 +48,13 @@ def test_a_port_that_responds_at_a_network_address_is_open():
     assert finding.code == "open-client-port"
     assert "publish the container's port only on 127.0.0.1" in finding.remedy
     assert "listen on" not in finding.remedy
+
+
+def test_a_short_name_that_works_outside_containers_is_that_of_a_machine():
+    assert codes(contained(1, reached_at="node1", name="node{}")) == "open-client-port open-peer-port"
+    given = contained(1, name="node{}")
+    found = report(given, contained(2, reached_at="node2", name="node{}"), endpoints=(given.contact,))
+    assert {one.code for one in found.findings} >= {"open-client-port", "open-peer-port"}
 
 
 @pytest.mark.parametrize(

@@ -72,7 +72,7 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
 def check_peer_ports(seen: Observations) -> Iterator[Finding]:
     """Report non-loopback peer URLs that require no certificate. Logins do not protect the peer port."""
     for member in seen.members:
-        if (open_urls := _open_peer_urls(member)) and not _is_internal(member, member.peer_urls):
+        if (open_urls := _open_peer_urls(member)) and not _is_internal(member, member.peer_urls, seen):
             yield Finding(
                 Severity.WARNING,
                 "open-peer-port",
@@ -92,7 +92,8 @@ def describe_ports(seen: Observations) -> Iterator[str]:
             "container network or a published port can read and change all keys. Publish the ports only on "
             "127.0.0.1 (Compose: ETCDPY_PUBLISH_IP=127.0.0.1 in .env), or enable authentication."
         )
-    if peers := [one for one in seen.members if _open_peer_urls(one) and _is_internal(one, one.peer_urls)]:
+    open_peers = [one for one in seen.members if _open_peer_urls(one)]
+    if peers := [one for one in open_peers if _is_internal(one, one.peer_urls, seen)]:
         yield (
             f"Peers of {', '.join(one.label for one in peers)} need no certificate, so any container in "
             "their network can act as a member. Do not publish the peer ports."
@@ -141,11 +142,14 @@ def _open_peer_urls(member: SeenMember) -> list[Url]:
     return [url for url in urls if is_open or not url.is_secure]
 
 
-def _is_internal(member: SeenMember, advertised: Iterable[str]) -> bool:
+def _is_internal(member: SeenMember, advertised: Iterable[str], seen: Observations) -> bool:
     """Return whether a member is in a container network, and advertises only names of containers."""
     if member.metrics is None or not member.metrics.has_container_network:
         return False
-    urls = valid_urls(advertised)
+    urls, contact = valid_urls(advertised), member.contact
+    reached = valid_urls([contact.url] if contact is not None and contact.failure is None else [])
+    if not seen.has_container_network and {url.host for url in reached} & {url.host for url in urls}:
+        return False  # a name that works outside of containers belongs to a machine
     return bool(urls) and all(_CONTAINER_NAME.fullmatch(url.host) and not url.is_local for url in urls)
 
 
@@ -154,7 +158,7 @@ def _is_client_port_internal(member: SeenMember, seen: Observations) -> bool:
     used = valid_urls(one.url for one in seen.endpoints if one.member_id == member.id)
     advertised = {url.host for url in valid_urls(member.client_urls)}
     is_published = any(not url.is_local and url.host not in advertised | _ANY_ADDRESS for url in used)
-    return _is_internal(member, member.client_urls) and not is_published
+    return _is_internal(member, member.client_urls, seen) and not is_published
 
 
 def _network_urls(member: SeenMember, flag: str, otherwise: Iterable[str]) -> list[Url]:
