@@ -6,10 +6,12 @@ import os
 import shlex
 import shutil
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
+from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
 if TYPE_CHECKING:
@@ -45,22 +47,33 @@ def greet(server: Server) -> None:
 
 
 def _console(config: Config) -> str:
-    urls = config.listen_client_http_urls or config.advertise_client_urls
-    if not config.enable_console:  # then only this machine gets it
-        urls = tuple(url for url in (*urls, *config.listen_client_urls) if url.is_local)
-    url = next((url for url in urls if not url.is_unix), None)
     if not config.has_console:
         return "off; turn it on with --enable-console"
-    return "needs a client URL with http or https" if url is None else f"{url}/console/"
+    urls = config.listen_client_http_urls or config.listen_client_urls
+    if not config.enable_console:  # then only this machine gets it
+        urls = tuple(url for url in urls if url.is_local)
+    elif not config.listen_client_http_urls:  # a certificate is more likely to be valid for these
+        urls = (*config.advertise_client_urls, *urls)
+    url = next((url for url in urls if not url.is_unix), None)
+    return "needs a client URL with http or https" if url is None else f"{_reachable(url)}/console/"
+
+
+def _reachable(url: Url) -> str:
+    """Replace an address that stands for all addresses with loopback. Browsers refuse the former."""
+    if not is_wildcard(url.host):
+        return url
+    return f"{url.scheme}://{'[::1]' if ':' in url.host else '127.0.0.1'}:{url.port}"
 
 
 def _first_command(config: Config, *, has_authentication: bool) -> str:
-    words = [_control_program()]
-    url: Url = config.advertise_client_urls[0]
-    if url not in _DEFAULT_ENDPOINTS:
-        words.append(f"--endpoints={url}")
+    words = [_installed("etcdpyctl") or "etcdpyctl"]
+    url = config.advertise_client_urls[0]
+    if _reachable(url) not in _DEFAULT_ENDPOINTS:
+        words.append(f"--endpoints={_reachable(url)}")
     if url.is_secure:
-        words.append(f"--cacert={config.trusted_ca_file or 'CA-FILE'}")
+        is_self_signed = config.auto_tls and not config.cert_file
+        authority = config.trusted_ca_file or "CA-FILE"
+        words.append("--insecure-skip-tls-verify" if is_self_signed else f"--cacert={authority}")
         if config.client_cert_auth or config.trusted_ca_file:
             words += ["--cert=CERT-FILE", "--key=KEY-FILE"]
     if has_authentication:
@@ -68,16 +81,22 @@ def _first_command(config: Config, *, has_authentication: bool) -> str:
     return shlex.join([*words, "put", "greeting", "hello"])
 
 
-def _control_program() -> str:
-    """Return `etcdpyctl` in the form that a shell finds: a virtual environment need not be activated."""
-    sibling = Path(sys.argv[0]).with_name("etcdpyctl")
-    if shutil.which("etcdpyctl") or not sibling.exists():
-        return "etcdpyctl"
-    return os.path.relpath(sibling) if sibling.absolute().is_relative_to(Path.cwd()) else str(sibling)
+def _installed(name: str) -> str:
+    """Return a program of this environment as a shell finds it, or "". The environment need not be active."""
+    path = Path(sys.executable).with_name(name)
+    if not path.exists():
+        return ""
+    if (found := shutil.which(name)) and path.samefile(found):
+        return name
+    with suppress(OSError, ValueError):  # the working directory is deleted, or does not contain it
+        return os.path.join(path.parent.relative_to(Path.cwd()), name)
+    return str(path)
 
 
 def _faster_build() -> list[str]:
     lines = ["This is the pure Python build. The compiled build needs much less CPU time."]
+    pip = _installed("pip")
+    step = f"run `{shlex.quote(pip)} install .`" if pip else "install etcdpy or build its image"
     if wants_sources():
-        return [*lines, f"To get it, unset {PURE}, and run `pip install .` if this message stays."]
-    return [*lines, f"To get it, run `pip install .` without {PURE}, on a machine with a C compiler."]
+        return [*lines, f"To get it, unset {PURE}, and {step} if this message stays."]
+    return [*lines, f"To get it, {step} without {PURE}. That needs a C compiler."]

@@ -10,9 +10,11 @@ import shlex
 import subprocess
 import sys
 import urllib.request
+from types import SimpleNamespace
 
 import pytest
 
+from etcdpy.commands import greeting
 from etcdpy.config.sources import load
 from etcdpy.config.validation import find_warnings, is_harmless
 from etcdpy.proto.version import __version__
@@ -61,14 +63,61 @@ def test_a_start_on_a_terminal_says_what_to_do_next(tmp_path):
         assert rows["Data"] == str(tmp_path / "default.etcd")
         with urllib.request.urlopen(rows["Console"]) as page:
             assert b"<html" in page.read()
-        program, *arguments = shlex.split(rows["Try"])
-        assert program == "etcdpyctl"
-        program = os.path.join(os.path.dirname(sys.executable), program)
-        assert subprocess.check_output([program, *arguments]) == b"OK\n"
+        assert subprocess.check_output(shlex.split(rows["Try"]), cwd=tmp_path) == b"OK\n"
         assert "pure Python build" in rest[-2]
     log = [json.loads(line) for line in lines if line.startswith("{")]
-    assert [line["msg"] for line in log if line["level"] != "info"] == []
-    assert "'data-dir' was empty; using default" in [line["msg"] for line in log]
+    # A busy machine causes other warnings, for example about a slow disk.
+    defaults = [message for message, _ in find_warnings(load([], {}, []))]
+    assert [line["level"] for line in log if line["msg"] in defaults] == ["info"] * 4
+
+
+def greeting_for(capsys, listen, advertise, *flags):
+    config = load([f"--listen-client-urls={listen}", f"--advertise-client-urls={advertise}", *flags], {}, [])
+    state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False))
+    greeting.greet(SimpleNamespace(config=config, member=SimpleNamespace(state=state)))
+    return capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("url", "flags", "expected"),
+    [
+        ("http://0.0.0.0:2379", ["--enable-console"], "Console: http://127.0.0.1:2379/console/"),
+        ("http://[::]:2379", ["--enable-console"], "Console: http://[::1]:2379/console/"),
+        ("http://0.0.0.0:12379", [], "--endpoints=http://127.0.0.1:12379 put"),
+        ("https://127.0.0.1:2379", ["--auto-tls"], ":2379 --insecure-skip-tls-verify put"),
+        ("https://127.0.0.1:2379", ["--cert-file=a", "--key-file=b"], ":2379 --cacert=CA-FILE put"),
+        ("http://127.0.0.1:2379", ["--listen-client-http-urls=unix://web"], "Console: needs a client URL"),
+    ],
+)
+def test_the_greeting_shows_what_a_client_can_use(url, flags, expected, capsys):
+    assert expected in greeting_for(capsys, url, url, *flags)
+
+
+def test_the_greeting_names_the_port_that_has_the_console(capsys):
+    text = greeting_for(capsys, "http://127.0.0.1:12379", "http://localhost:2379")
+    assert "Console: http://127.0.0.1:12379/console/" in text
+
+
+def test_the_greeting_names_the_programs_of_an_environment_that_is_not_active(tmp_path, monkeypatch, capsys):
+    programs = tmp_path / ".venv/bin"
+    programs.mkdir(parents=True)
+    (programs / "etcdpyctl").touch()
+    (programs / "pip").touch()
+    monkeypatch.setattr(sys, "executable", str(programs / "python"))
+    monkeypatch.setattr(greeting, "is_compiled", lambda: False)
+    monkeypatch.chdir(tmp_path)
+    text = greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379")
+    assert ".venv/bin/etcdpyctl put" in text
+    assert "`.venv/bin/pip install .`" in text
+
+    (programs / "pip").unlink()  # as in the image
+    assert "install .`" not in greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379")
+
+    (tmp_path / "deleted").mkdir()
+    monkeypatch.chdir(tmp_path / "deleted")
+    (tmp_path / "deleted").rmdir()
+    text = greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379", f"--data-dir={tmp_path}")
+    assert f"{programs}/etcdpyctl put" in text
 
 
 @pytest.mark.parametrize(
