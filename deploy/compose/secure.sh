@@ -33,6 +33,8 @@ esac
 mkdir -p secure
 chmod 700 secure
 if [ ! -s secure/root.password ]; then
+    [ ! -d secure/m1 ] || fail "secure/root.password is missing or empty, and a new password would not fit the" \
+        "existing cluster. Write the password of root into that file"
     od -An -N16 -tx1 /dev/urandom | tr -d ' ' >secure/root.password
 fi
 chmod 644 secure/root.password

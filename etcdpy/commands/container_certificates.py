@@ -123,11 +123,24 @@ def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: i
             folder.chmod(0o755)
             _inherit_owner(folder)
             _write(folder / CA_FILE, authority.pem, 0o644)
-            _write(folder / "server.pem", authority.issue(member, [own, *shared], SERVER), 0o600, user)
+            names = [own, *shared, *_names_in(folder / "server.pem")]
+            _write(folder / "server.pem", authority.issue(member, names, SERVER), 0o600, user)
             _write(folder / "peer.pem", authority.issue(member, [own], PEER), 0o600, user)
     finally:
         os.close(lock)
     sys.stdout.write(f"Issued certificates to {', '.join(members)}, valid until {authority.expiry():%F}\n")
+
+
+def _names_in(path: Path) -> list[x509.GeneralName]:
+    """Return the hosts of the certificate that is being renewed, which clients may be using.
+
+    `--hosts` may lack them: Compose starts an existing container with the settings that it was created with.
+    """
+    try:
+        extensions = x509.load_pem_x509_certificate(path.read_bytes()).extensions
+        return list(extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    except (FileNotFoundError, ValueError, x509.ExtensionNotFound):
+        return []
 
 
 def _has_authority(directory: Path) -> bool:

@@ -54,6 +54,19 @@ def test_second_run_renews_the_certificates_and_keeps_the_ca(tmp_path):
     certificate(tmp_path / "m1/peer.pem").verify_directly_issued_by(certificate(tmp_path / "ca.pem"))
 
 
+def test_renewal_with_older_settings_keeps_the_hosts_that_clients_use(tmp_path):
+    """`docker compose up --no-recreate` and `start` run the service with the settings of its first run."""
+    run(tmp_path, "--hosts=etcd.example.org,10.0.0.1")
+    before = hosts(tmp_path / "m1/server.pem")
+    assert run(tmp_path) == 0
+    assert hosts(tmp_path / "m1/server.pem") == before
+    (tmp_path / "m1/server.pem").unlink()
+    (tmp_path / "m2/server.pem").write_text("damaged")
+    assert run(tmp_path) == 0
+    assert hosts(tmp_path / "m1/server.pem") == before[:-2]
+    assert hosts(tmp_path / "m2/server.pem") == ["m2", *before[1:-2]]
+
+
 def test_own_ca_is_used_and_its_key_is_not_copied(tmp_path):
     (tmp_path / "secure").mkdir()
     other, own = Authority(tmp_path / "other", "other"), Authority(tmp_path / "own", "own")
