@@ -4,7 +4,9 @@
 #
 #   sh deploy/compose/restore.sh [--timeline=ID] [--identity=FILE] [--time=TIME] ...
 #
-# It deletes the volumes only after a trial restore has worked. Then it restores m1, which the other members join.
+# It restores beside the data of m1. Only when that has worked does it rename each member's directory `member` to
+# `member.before`. The other members then join m1. No volume is deleted: one may hold the archive, or the data of
+# another service.
 set -eu
 
 fail() {
@@ -14,32 +16,49 @@ fail() {
 
 # The private keys reach the container on its standard input, so that they are never stored there.
 keys=
+checks_login=yes
 for argument; do
     shift
     case $argument in
         --identity=*) keys=$(printf '%s\n' "$keys" && cat "${argument#*=}") ;;
+        --without-login) checks_login= ;;
         --timeline=* | --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*)
             set -- "$@" "$argument"
             ;;
         *) fail "cannot use $argument. Write --timeline=ID, --identity=FILE, --time=TIME, --revision=N, --index=N," \
-            "--bump-revision=N or --retry-timeout=DURATION" ;;
+            "--bump-revision=N, --retry-timeout=DURATION or --without-login" ;;
     esac
 done
 [ -z "$keys" ] || set -- "$@" --identity=/dev/stdin
 
-# restore DIRECTORY FLAG...
-restore() {
-    printf '%s\n' "$keys" | docker compose run --rm --no-TTY m1 sh -c '
-        peer=$ETCD_INITIAL_ADVERTISE_PEER_URLS
-        exec etcdpyutl backup restore "${ETCD_BACKUP_URL:?is not in backup.env}" --name=m1 \
-            --initial-cluster="m1=$peer" --initial-advertise-peer-urls="$peer" --data-dir "$@"' restore "$@"
+# in_volume MEMBER COMMANDS
+in_volume() {
+    docker compose run --rm --no-deps --no-TTY --workdir=/var/lib/etcd "$1" sh -ec "$2" </dev/null
 }
 
 running=$(docker compose ps --quiet)
 [ -z "$running" ] || fail "the cluster is running, and its clients' next writes would be lost. First: docker compose stop"
 export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has already printed its warning
+config=$(docker compose config)
+members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCD_NAME: //p')
 
-restore /tmp/trial "$@" || fail "the trial restore failed, and nothing was deleted"
-docker compose down --volumes
-restore /var/lib/etcd "$@" || fail "the restore failed. Run this again before you start the members"
-echo "Start the cluster: docker compose up --wait"
+printf '%s\n' "$keys" | docker compose run --rm --no-TTY --workdir=/var/lib/etcd --env "CHECKS_LOGIN=$checks_login" \
+    m1 sh -ec '
+    peer=$ETCD_INITIAL_ADVERTISE_PEER_URLS
+    rm -rf member.restored member.trial
+    trap "rm -rf member.trial" EXIT
+    etcdpyutl backup restore "${ETCD_BACKUP_URL:?is not in backup.env}" --name=m1 \
+        --initial-cluster="m1=$peer" --initial-advertise-peer-urls="$peer" --data-dir=member.trial "$@"
+    if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}" ]; then
+        /opt/etcdpy/bin/python -m etcdpy.commands.container_login_check member.trial/member/snap/db
+    fi
+    mv member.trial/member member.restored' restore "$@" || fail "the trial restore failed, and nothing was deleted"
+
+# m1 gets the restored data last, so that an interrupted run cannot leave two clusters.
+unfinished="stopped halfway. Run this again before you start the members"
+for member in $members; do
+    in_volume "$member" 'if [ -e member ]; then rm -rf member.before; mv member member.before; sync .; fi' ||
+        fail "$unfinished"
+done
+in_volume m1 'mv member.restored member; sync .' || fail "$unfinished"
+echo "Each volume keeps its old data as member.before. Start the cluster: docker compose up --wait"

@@ -2,6 +2,7 @@
 
     cli             `etcdpy`: reads the configuration and runs a member through `etcdpy.embed`
     container       the image's entry point, which prepares the environment for `cli`
+    container_*     what the scripts and services of `deploy/compose` run in the image
     config_check    `etcdpy --check-config`
     proxy           `etcdpy gateway` and `etcdpy grpc-proxy`
     ctl             `etcdpyctl`, which talks to a running cluster through `etcdpy.client`

@@ -345,6 +345,7 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
     project.run("docker compose up --wait")
     assert project.ctl("get first")["header"]["cluster_id"] == header["cluster_id"]
 
+    project.run("docker compose exec m1 touch archive; docker compose exec m2 touch archive")
     for keys in (2, 3):
         project.put(f"key-{keys}")
         header = project.ctl("get first")["header"]
@@ -352,6 +353,29 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
         project.run(restore)
         project.check_members(keys)
         assert project.ctl("get first")["header"]["cluster_id"] != header["cluster_id"]
+    for member in ("m1", "m2"):
+        assert project.run(f"docker compose exec {member} ls").split() == [
+            "archive",
+            "member",
+            "member.before",
+        ]
+
+
+@pytest.mark.slow
+def test_restore_does_not_open_the_secure_cluster_unasked(project: Clone) -> None:
+    start_secure(project)
+    project.run(TURN_ON_BACKUP)
+    eventually(lambda: project.run(f"{project.login}\n{ETCDPYCTL} auth disable"))
+    project.login += "\nunset ETCDCTL_USER ETCDCTL_PASSWORD"
+    project.put("open")
+    url = (project.directory / "backup").as_uri()
+    drill.wait_until_archived(url, project.ctl("get open")["header"]["revision"])
+
+    refusal = project.attempt(DRILL).stderr
+    assert "this data has no authentication" in refusal
+    assert "nothing was deleted" in refusal
+    project.run(DRILL.replace("=latest", "=latest --without-login"))
+    project.check_members()
 
 
 @pytest.mark.slow

@@ -1,0 +1,26 @@
+"""Tells `deploy/compose/restore.sh` whether a restored database would leave the secure cluster open.
+
+A root password applies only to a new cluster, and restored data keeps its own users.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+from etcdpy.commands.utl.backup_file import open_backup
+from etcdpy.state.auth.store import ENABLED_KEY
+from etcdpy.storage.backend import Bucket
+
+
+def needs_login(database: Path) -> bool:
+    """Return whether authentication is enabled in the database of a stopped member."""
+    with open_backup(database) as contents:
+        return dict(contents.items(Bucket.AUTH)).get(ENABLED_KEY) == b"\x01"
+
+
+if __name__ == "__main__" and not needs_login(Path(sys.argv[1])):
+    raise SystemExit(
+        "Error: this data has no authentication, so anyone could use the cluster. To restore it anyway, add "
+        "--without-login. Then create the user root, and run `etcdpyctl auth enable`"
+    )

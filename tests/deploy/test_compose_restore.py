@@ -1,0 +1,93 @@
+"""`deploy/compose/restore.sh` with directories for volumes. tests/docker runs it on a real engine."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdpy.client import Client
+from tests.deploy.manifests import DEPLOY
+from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
+from tests.operations.doctor.stage import PATIENT
+from tests.support.console import PASSWORD, enable_auth
+
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+MEMBERS = ("m1", "m2", "m3")
+# Stands in for Compose. `run` runs the command in the directory of the member.
+DOCKER = """#!/bin/sh
+case $2 in
+    config) printf '  ETCD_NAME: %s\\n' m1 m2 m3 ;;
+    down) rm -r m1 m2 m3 ;;
+    run)
+        until [ -d "$1" ]; do
+            [ "$1" != --env ] || export "$2"
+            shift
+        done
+        cd "$1" && shift && exec "$@"
+        ;;
+esac
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = tmp_path / "project"
+    for member in MEMBERS:
+        (project / member / "member").mkdir(parents=True)
+        (project / member / "member/old").touch()
+    (project / "docker").write_text(DOCKER)
+    (project / "docker").chmod(0o755)
+    script = (DEPLOY / "compose/restore.sh").read_text()
+    (project / "restore.sh").write_text(script.replace("/opt/etcdpy/bin/", ""))
+    return project
+
+
+def write_archive(stage, project, *, has_login=False):
+    """The archive is in the volume of m1, which a member allows with a warning."""
+    url = (project / "m1/archive").as_uri()
+    server = stage.server(f"--backup-url={url}", "--backup-interval=100ms")
+    with Client(server.endpoint, timeout=30) as client:
+        client.put("key", "value")
+        if has_login:
+            enable_auth(client)
+    login = [f"--user=root:{PASSWORD}"] if has_login else []
+    assert stage.ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT, *login)[0] == 0
+    server.stop()
+
+
+def restore(project, *flags, **variables):
+    variables |= {
+        "PATH": os.pathsep.join([str(project), str(Path(sys.executable).parent), os.environ["PATH"]]),
+        "ETCD_BACKUP_URL": (project / "m1/archive").as_uri(),
+        "ETCD_INITIAL_ADVERTISE_PEER_URLS": "http://127.0.0.1:2380",
+    }
+    command = ["sh", "restore.sh", "--timeline=latest", *flags]
+    environment = os.environ | variables
+    return subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
+
+
+def listing(project):
+    return [sorted(os.listdir(project / member)) for member in MEMBERS]
+
+
+def test_restore_keeps_the_old_data_and_all_other_files(own_stage, project):  # noqa: F811
+    write_archive(own_stage, project)
+    before = listing(project)
+    assert "nothing was deleted" in restore(project, "--revision=999").stderr
+    assert "has no authentication" in restore(project, ETCD_ROOT_PASSWORD_FILE="secret").stderr
+    assert listing(project) == before
+
+    for _ in range(2):
+        done = restore(project, "--without-login", ETCD_ROOT_PASSWORD_FILE="secret")
+        assert done.returncode == 0, done.stderr
+        assert listing(project) == [["archive", "member", "member.before"], *[["member.before"]] * 2]
+        assert (project / "m1/member/snap/db").exists()
+        assert (project / "m2/member.before/old").exists()
+
+
+def test_secure_cluster_accepts_data_with_authentication(own_stage, project):  # noqa: F811
+    write_archive(own_stage, project, has_login=True)
+    done = restore(project, ETCD_ROOT_PASSWORD_FILE="secret")
+    assert done.returncode == 0, done.stderr
