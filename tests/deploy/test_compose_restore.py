@@ -13,7 +13,7 @@ from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixt
 from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth
 
-pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
+pytestmark = pytest.mark.cluster
 MEMBERS = ("m1", "m2", "m3")
 # Stands in for Compose. `run` runs the command in the directory of the member.
 DOCKER = """#!/bin/sh
