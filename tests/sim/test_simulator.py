@@ -98,6 +98,17 @@ def test_a_run_only_depends_on_its_seed(pytestconfig: pytest.Config) -> None:
     assert len(set(prints.pop().split())) == 3
 
 
+def test_a_run_does_not_depend_on_the_real_disk(request: pytest.FixtureRequest) -> None:
+    def fingerprint() -> int:
+        simulator = Simulator(2, 3)
+        simulator.run(1500)
+        return simulator.fingerprint()
+
+    expected = fingerprint()
+    request.getfixturevalue("slow_disk")
+    assert fingerprint() == expected
+
+
 def _root(config: pytest.Config) -> Path:
     return config.rootpath
 

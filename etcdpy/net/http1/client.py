@@ -68,7 +68,7 @@ class HttpClient:
         self._idle: defaultdict[str, deque[_ClientConnection]] = defaultdict(deque)
         self._failed_urls: set[str] = set()
         self._dials: Counter[str] = Counter()
-        self._open: set[_ClientConnection] = set()
+        self._open: dict[_ClientConnection, None] = {}  # an ordered set keeps simulations deterministic
         self._streams: list[_ClientConnection] = []
 
     async def request(
@@ -267,7 +267,7 @@ class HttpClient:
 class _ClientConnection(FlowControl):
     """A client connection, which carries one request at a time."""
 
-    def __init__(self, opened: set[_ClientConnection]) -> None:
+    def __init__(self, opened: dict[_ClientConnection, None]) -> None:
         self._opened = opened
         self._loop = asyncio.get_running_loop()
         self.transport: asyncio.Transport
@@ -281,7 +281,7 @@ class _ClientConnection(FlowControl):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
-        self._opened.add(self)
+        self._opened[self] = None
         # While we wait for a response, only TCP keepalive can detect that the server's machine is gone.
         if (connection := transport.get_extra_info("socket")) is not None:
             with suppress(OSError):  # a Unix socket, or already closed
@@ -387,7 +387,7 @@ class _ClientConnection(FlowControl):
             self.transport.abort()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._opened.discard(self)
+        self._opened.pop(self, None)
         self.resume_writing()
         self.is_reusable = False
         if hasattr(self, "completed"):

@@ -59,6 +59,7 @@ class NoMember:
     is_damaged = False
     guard = Guard()
     is_learner = False
+    is_read_replica = False
     leader_id = 1
     state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False))
 
