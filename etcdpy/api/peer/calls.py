@@ -54,7 +54,7 @@ class PeerCalls(LeaderRequests):
         self._client = client
         self._local_member = local_member
         self._loop = asyncio.get_running_loop()
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks: dict[asyncio.Task[Any], None] = {}  # an ordered set keeps simulations deterministic
         self._is_stopped = False
 
     @property
@@ -234,8 +234,8 @@ class PeerCalls(LeaderRequests):
 
     def _spawn(self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
         task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
         return task
 
     async def stop(self) -> None:

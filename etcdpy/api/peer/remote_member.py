@@ -103,7 +103,7 @@ class RemoteMember:
         self._pipeline: deque[Message] = deque()
         self._pipeline_workers = 0
         self._next_snapshot_at = self._snapshot_pause_s = 0.0
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[asyncio.Task[None], None] = {}  # an ordered set keeps simulations deterministic
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
         self._prober = Prober(member_id, self._url, client, log, self._metrics, headers, self._check_response)
@@ -398,8 +398,8 @@ class RemoteMember:
 
     def _spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
         task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
         return task
 
     async def stop(self) -> None:
