@@ -10,7 +10,6 @@ While a snapshot from the leader is not yet saved, `applied` and `applying` are 
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
-from itertools import accumulate, takewhile
 from operator import attrgetter
 from typing import Final
 
@@ -18,7 +17,6 @@ from . import codec
 from .errors import LogDiverged
 from .messages import Entry, Snapshot
 
-_ENCODED: Final = attrgetter("encoded")
 _TERM: Final = attrgetter("term")
 # The first index of this many compacted terms is remembered.
 COMPACTED_TERMS_MAX: Final = 64
@@ -96,10 +94,19 @@ class Log:
         first = self.compacted_index + 1
         return self._entries[low - first : high + 1 - first]
 
-    def find_compaction_index(self, bytes_max: int) -> int:
-        """Return the lowest compaction index that leaves at most `bytes_max` bytes of entries."""
-        sizes = accumulate(map(len, map(_ENCODED, reversed(self._entries))))
-        return self.last_index - sum(1 for _ in takewhile(lambda size: size <= bytes_max, sizes))
+    def find_compaction_index(self, bytes_max: int, index_max: int | None = None) -> int:
+        """Return the lowest compaction index that leaves at most `bytes_max` bytes of entries.
+
+        The search visits only the entries to remove, and ends at `index_max`.
+        """
+        index, size = self.compacted_index, self.size_bytes
+        end = self.last_index if index_max is None else index_max
+        for entry in self._entries:
+            if size <= bytes_max or index >= end:
+                break
+            size -= len(entry.encoded)
+            index += 1
+        return index
 
     def unstable_entries(self) -> list[Entry]:
         """Return the entries that are not saved yet."""
@@ -198,7 +205,8 @@ class Log:
         del self._term_starts[:-COMPACTED_TERMS_MAX]
 
     def _remove(self, start: int, end: int) -> None:
-        self.size_bytes -= sum(map(len, map(_ENCODED, self._entries[start:end])))
+        for entry in self._entries[start:end]:
+            self.size_bytes -= len(entry.encoded)
         del self._entries[start:end]
 
     # ---- advancing indexes

@@ -413,9 +413,9 @@ class RawNode:
         """Size of the entries in memory."""
         return self._core.log.size_bytes
 
-    def find_compaction_index(self, bytes_max: int) -> int:
-        """Return the lowest compaction index that leaves at most `bytes_max` bytes of entries."""
-        return self._core.log.find_compaction_index(bytes_max)
+    def find_compaction_index(self, bytes_max: int, index_max: int | None = None) -> int:
+        """Return the lowest compaction index that leaves at most `bytes_max` bytes, or else `index_max`."""
+        return self._core.log.find_compaction_index(bytes_max, index_max)
 
     @property
     def conf_state(self) -> ConfState:

@@ -258,8 +258,11 @@ class Chaos:
         node = member.node
         assert node.applied <= node.commit <= node.last_index, node.status()
         before = node.first_index - 1
-        assert node.find_compaction_index(node.log_bytes) == before, "the size of the log is wrong"
+        assert node.find_compaction_index(node.log_bytes) == before
         if node.last_index > before:
+            size = sum(len(entry.encoded) for entry in node.entries(before + 1, node.last_index))
+            assert node.log_bytes == size, "the size of the log is wrong"
+            assert node.find_compaction_index(0, before + 1) == before + 1
             assert node.find_compaction_index(node.log_bytes - 1) == before + 1
         if node.role is not Role.LEADER:
             return

@@ -25,7 +25,7 @@ LOG_BYTES_MAX = 64 << 20
 # Size limit for the in-memory log while a connected follower still needs the older half of the log.
 LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
 # The log varies by this fraction around `Limits.applied_log_bytes`, so that entries are evicted in batches.
-EVICTION_SHARE = 0.25
+EVICTION_SHARE = 0.05
 # For this long after the WAL was last trimmed, it does not count as a source for lagging followers.
 TRIMMED_S = 60.0
 
@@ -91,7 +91,7 @@ class RaftSnapshots:
             end = min(node.applied, node.saved_index, self._replicated_index())
             if end >= node.first_index:
                 kept_bytes = self._limits.applied_log_bytes - self._eviction_bytes
-                self._evict(min(end, node.find_compaction_index(kept_bytes)))
+                self._evict(node.find_compaction_index(kept_bytes, end))
         self._evict_at_bytes = max(self._large_log_bytes, member.node.log_bytes + self._eviction_bytes)
 
     def _may_evict(self) -> bool:
