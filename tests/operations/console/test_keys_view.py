@@ -170,7 +170,7 @@ def test_copy_and_download(
     page = new_page(permissions=["clipboard-read", "clipboard-write"])
     page.goto(f"{etcd.url}/console/#/keys?key=/dir/file.bin")
     with page.expect_download() as download:
-        page.get_by_role("button", name="Download").click()
+        page.get_by_role("button", name="Download", exact=True).click()
     assert download.value.suggested_filename == "file.bin"
     download.value.save_as(tmp_path / "file")
     assert (tmp_path / "file").read_bytes() == b"\x00\xffdata"
