@@ -39,10 +39,18 @@ MUST_COMPILE = PURE == "0"
 PROBE = "#include <Python.h>\nint main(void) { return Py_IsInitialized(); }\n"
 MYPY_FLAGS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent", "--no-error-summary")
 
-C_FLAGS = (
-    "-w",  # looking for warnings takes a sixth of the time
-    "-fvisibility=hidden",  # calls between the modules need no table
+C_FLAGS = ("-w",)  # looking for warnings takes a sixth of the time
+
+# Generated code mostly calls Python's API, so these optimizations of GCC find little. They take a quarter of
+# its time.
+SKIPPED_PASSES = (
+    *("inline-functions-called-once", "ipa-modref", "ipa-pure-const", "ipa-reference"),
+    *("ipa-reference-addressable", "tree-bit-ccp", "tree-dominator-opts", "tree-dse", "tree-fre"),
+    *("tree-loop-optimize", "tree-pta", "tree-reassoc", "tree-sink", "tree-slsr", "tree-sra"),
+    *("ssa-backprop", "thread-jumps", "cprop-registers", "dse", "forward-propagate", "if-conversion"),
+    *("if-conversion2", "move-loop-invariants", "shrink-wrap", "split-wide-types"),
 )
+GCC_FLAGS = ("-ftrack-macro-expansion=0", *(f"-fno-{name}" for name in SKIPPED_PASSES))
 
 
 class ParallelBuild(build_ext):
@@ -105,14 +113,14 @@ class CleanInplace(Command):
             path.unlink()
 
 
-def can_compile() -> bool:
-    """Return whether a C file that includes Python's headers can be compiled."""
+def can_compile(*flags: str) -> bool:
+    """Return whether a C file that includes Python's headers can be compiled with these flags."""
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     include = sysconfig.get_path("include")
     with tempfile.TemporaryDirectory() as folder:
         source = Path(folder, "probe.c")
         source.write_text(PROBE)
-        command = [*compiler, f"-I{include}", "-c", str(source), "-o", str(Path(folder, "probe.o"))]
+        command = [*compiler, *flags, f"-I{include}", "-c", str(source), "-o", str(Path(folder, "probe.o"))]
         try:
             return subprocess.run(command, capture_output=True, check=False).returncode == 0
         except OSError:
@@ -149,8 +157,9 @@ def compiled_modules() -> list[Extension]:
         group_name="etcdpy",
         target_dir=C_DIRECTORY,
     )
+    flags = (*C_FLAGS, *GCC_FLAGS) if can_compile("-Werror", *GCC_FLAGS) else C_FLAGS
     for extension in extensions:
-        extension.extra_compile_args = [*extension.extra_compile_args, *C_FLAGS]
+        extension.extra_compile_args = [*extension.extra_compile_args, *flags]
     return extensions
 
 
