@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from setuptools import Extension
 
 ROOT = Path(__file__).resolve().parent
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
 BUILD_DIRECTORY = "build/compiled"
 C_DIRECTORY = f"{BUILD_DIRECTORY}/c"
 COMMANDS = frozenset({"bdist_wheel", "build", "build_ext", "install"})
@@ -39,10 +40,9 @@ MUST_COMPILE = PURE == "0"
 PROBE = "#include <Python.h>\nint main(void) { return Py_IsInitialized(); }\n"
 MYPY_FLAGS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent", "--no-error-summary")
 
-C_FLAGS = ("-w",)  # looking for warnings takes a sixth of the time
 
 # Generated code mostly calls Python's API, so these optimizations of GCC find little. They take a quarter of
-# its time.
+# its time, so only the hottest modules get them.
 SKIPPED_PASSES = (
     *("inline-functions-called-once", "ipa-modref", "ipa-pure-const", "ipa-reference"),
     *("ipa-reference-addressable", "tree-bit-ccp", "tree-dominator-opts", "tree-dse", "tree-fre"),
@@ -50,7 +50,7 @@ SKIPPED_PASSES = (
     *("ssa-backprop", "thread-jumps", "cprop-registers", "dse", "forward-propagate", "if-conversion"),
     *("if-conversion2", "move-loop-invariants", "shrink-wrap", "split-wide-types"),
 )
-GCC_FLAGS = ("-ftrack-macro-expansion=0", *(f"-fno-{name}" for name in SKIPPED_PASSES))
+FEWER_PASSES = tuple(f"-fno-{name}" for name in SKIPPED_PASSES)
 
 
 class ParallelBuild(build_ext):
@@ -62,10 +62,15 @@ class ParallelBuild(build_ext):
 
     def build_extensions(self) -> None:
         library, *loaders = self.extensions
-        library_flags = self.precompile("library", library_header(), library)
-        loader_flags = self.precompile("loader", "#include <Python.h>\n", loaders[0])
-        flags = {source: library_flags for source in library.sources if Path(source).match("__native*")}
-        flags |= {source: loader_flags for loader in loaders for source in loader.sources}
+        header = library_header()
+        hot_flags = self.precompile("hottest", header, library, ())
+        other_flags = self.precompile("library", header, library, supported(*FEWER_PASSES))
+        loader_flags = self.precompile("loader", "#include <Python.h>\n", loaders[0], ())
+        hottest = {c_file_of(path) for path in find_modules(SETTINGS["hottest"])}
+        flags = {source: loader_flags for loader in loaders for source in loader.sources}
+        for source in library.sources:
+            if Path(source).match("__native*"):  # the others are mypyc's run-time library
+                flags[source] = hot_flags if Path(source).name in hottest else other_flags
         compile_all = self.compiler.compile
         with ThreadPoolExecutor(os.cpu_count()) as pool:
 
@@ -78,8 +83,8 @@ class ParallelBuild(build_ext):
             self.compiler.compile = compile_each  # type: ignore[method-assign]
             super().build_extensions()
 
-    def precompile(self, name: str, text: str, extension: Extension) -> list[str]:
-        """Precompile a header, which saves a fifth of the time. Return the flags that use it."""
+    def precompile(self, name: str, text: str, extension: Extension, flags: tuple[str, ...]) -> list[str]:
+        """Precompile a header, which saves a fifth of the time. Return `flags` and those that use it."""
         header = Path(C_DIRECTORY, f"{name}.h")
         source = header.with_suffix(".c")  # setuptools compiles no file named .h
         for path in (header, source):
@@ -89,13 +94,13 @@ class ParallelBuild(build_ext):
                 [str(source)],
                 output_dir=self.build_temp,
                 include_dirs=extension.include_dirs,
-                extra_preargs=["-x", "c-header"],
+                extra_preargs=[*flags, "-x", "c-header"],
                 extra_postargs=extension.extra_compile_args,
             )
         except CompileError:
-            return []
+            return [*flags]
         shutil.move(result, f"{header}.gch")
-        return ["-include", str(header)]
+        return [*flags, "-include", str(header)]
 
 
 class CleanInplace(Command):
@@ -127,6 +132,11 @@ def can_compile(*flags: str) -> bool:
             return False
 
 
+def supported(*flags: str) -> tuple[str, ...]:
+    """Return the flags if the compiler knows all of them, and otherwise none."""
+    return flags if can_compile("-Werror", *flags) else ()
+
+
 def is_building() -> bool:
     """Return whether this run builds anything; `setup.py` is also run for metadata and requirements."""
     return not COMMANDS.isdisjoint(sys.argv)
@@ -145,19 +155,22 @@ def compiled_modules() -> list[Extension]:
     """Return the shared library with the code of all listed modules, then an extension that loads each."""
     from mypyc.build import mypycify
 
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
-    paths = find_modules(settings["compiled"]) - find_modules(settings["not-compiled"])
+    paths = find_modules(SETTINGS["compiled"]) - find_modules(SETTINGS["not-compiled"])
     gc.disable()  # mypyc frees next to nothing
     shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)  # files of an earlier build must not be included
     extensions = mypycify(
         [*MYPY_FLAGS, f"--cache-dir={BUILD_DIRECTORY}/cache", *sorted(paths)],
-        opt_level=str(settings["optimization"]),
+        opt_level=str(SETTINGS["optimization"]),
         debug_level="0",
         multi_file=True,
         group_name="etcdpy",
         target_dir=C_DIRECTORY,
     )
-    flags = (*C_FLAGS, *GCC_FLAGS) if can_compile("-Werror", *GCC_FLAGS) else C_FLAGS
+    flags = (
+        "-w",  # looking for warnings takes a sixth of the time
+        *supported("-ftrack-macro-expansion=0"),  # only warnings need it
+        *supported("-fno-plt"),  # saves a jump in each call of Python's API
+    )
     for extension in extensions:
         extension.extra_compile_args = [*extension.extra_compile_args, *flags]
     return extensions
@@ -166,6 +179,11 @@ def compiled_modules() -> list[Extension]:
 def find_modules(patterns: list[str]) -> set[str]:
     paths = (path for pattern in patterns for path in ROOT.glob(f"etcdpy/{pattern}"))
     return {str(path.relative_to(ROOT)) for path in paths if path.name != "__init__.py"}
+
+
+def c_file_of(module: str) -> str:
+    """Return the name of the C file that mypyc writes for the path of a module."""
+    return f"__native_{'___'.join(Path(module).with_suffix('').parts)}.c"
 
 
 def build(extensions: list[Extension]) -> None:
