@@ -159,7 +159,7 @@ def compiled_modules() -> list[Extension]:
     gc.disable()  # mypyc frees next to nothing
     shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)  # files of an earlier build must not be included
     extensions = mypycify(
-        [*MYPY_FLAGS, f"--cache-dir={BUILD_DIRECTORY}/cache", *sorted(paths)],
+        [*MYPY_FLAGS, f"--cache-dir={os.devnull}", *sorted(paths)],
         opt_level=str(SETTINGS["optimization"]),
         debug_level="0",
         multi_file=True,
@@ -173,6 +173,8 @@ def compiled_modules() -> list[Extension]:
     )
     for extension in extensions:
         extension.extra_compile_args = [*extension.extra_compile_args, *flags]
+    for loader in extensions[1:]:
+        loader.extra_compile_args.append("-O0")  # it runs once
     return extensions
 
 
