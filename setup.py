@@ -19,7 +19,9 @@ import sys
 import sysconfig
 import tempfile
 import tomllib
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
+from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -34,6 +36,8 @@ ROOT = Path(__file__).resolve().parent
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
 BUILD_DIRECTORY = "build/compiled"
 C_DIRECTORY = f"{BUILD_DIRECTORY}/c"
+# The C code for one run of the compiler. More would take more memory, and leave cores idle at the end.
+BATCH_BYTES = 1 << 20
 COMMANDS = frozenset({"bdist_wheel", "build", "build_ext", "install"})
 PURE = os.environ.get("ETCDPY_PURE", "")
 MUST_COMPILE = PURE == "0"
@@ -62,15 +66,18 @@ class ParallelBuild(build_ext):
 
     def build_extensions(self) -> None:
         library, *loaders = self.extensions
-        header = library_header()
-        hot_flags = self.precompile("hottest", header, library, ())
-        other_flags = self.precompile("library", header, library, supported(*FEWER_PASSES))
         loader_flags = self.precompile("loader", "#include <Python.h>\n", loaders[0], ())
-        hottest = {c_file_of(path) for path in find_modules(SETTINGS["hottest"])}
         flags = {source: loader_flags for loader in loaders for source in loader.sources}
-        for source in library.sources:
-            if Path(source).match("__native*"):  # the others are mypyc's run-time library
-                flags[source] = hot_flags if Path(source).name in hottest else other_flags
+        generated = {source for source in library.sources if Path(source).match("__native*")}
+        hottest = generated & {c_file_of(path) for path in find_modules(SETTINGS["hottest"])}
+        library.sources = sorted({*library.sources} - generated)  # mypyc's run-time library
+        for name, sources, passes in (
+            ("hottest", hottest, ()),
+            ("others", generated - hottest, supported(*FEWER_PASSES)),
+        ):
+            batches = join_sources(name, sorted(sources))
+            library.sources += batches
+            flags |= dict.fromkeys(batches, self.precompile(name, library_header(), library, passes))
         compile_all = self.compiler.compile
         with ThreadPoolExecutor(os.cpu_count()) as pool:
 
@@ -184,8 +191,19 @@ def find_modules(patterns: list[str]) -> set[str]:
 
 
 def c_file_of(module: str) -> str:
-    """Return the name of the C file that mypyc writes for the path of a module."""
-    return f"__native_{'___'.join(Path(module).with_suffix('').parts)}.c"
+    """Return the C file that mypyc writes for the path of a module."""
+    return f"{C_DIRECTORY}/__native_{'___'.join(Path(module).with_suffix('').parts)}.c"
+
+
+def join_sources(name: str, sources: list[str]) -> list[str]:
+    """Return a few C files that include all of these, because each start of the compiler takes time."""
+    batches: defaultdict[int, list[str]] = defaultdict(list)
+    for source, end in zip(sources, accumulate(map(os.path.getsize, sources)), strict=True):
+        batches[end // BATCH_BYTES].append(f'#include "{Path(source).name}"\n')
+    paths = {f"{C_DIRECTORY}/{name}_{number}.c": lines for number, lines in batches.items()}
+    for path, lines in paths.items():
+        Path(path).write_text("".join(lines))
+    return list(paths)
 
 
 def build(extensions: list[Extension]) -> None:
