@@ -11,6 +11,7 @@ import json
 import shutil
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -32,10 +33,14 @@ def main(arguments: list[str] | None = None) -> int:
     setups = select(options.only or [""])
     if not setups:
         parser.error("no case contains the text of --only")
+    if options.no_sweeps:
+        setups = [replace(setup, swept=()) for setup in setups]
     if options.rounds < 1 or options.seconds <= 0:
         parser.error("--rounds and --seconds must be positive")
     is_complete = options.rounds >= ROUNDS and options.seconds >= SECONDS
-    is_complete = is_complete and not (options.only or options.reference or options.candidate)
+    is_complete = is_complete and not any(
+        (options.only, options.no_sweeps, options.reference, options.candidate)
+    )
     options.save = options.save or ("figures" if is_complete else None)
     try:
         result = json.loads(options.result.read_text()) if options.result else _measure(options, setups)
@@ -62,6 +67,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="TEXT",
         help="cases with this text, such as 'three: put'; repeatable",
     )
+    add("--no-sweeps", action="store_true", help="leave out the latency at rising loads")
     add("--reference", metavar="PATH", help="a server to run instead of etcd, such as another etcdpy")
     add("--candidate", metavar="PATH", help="a server to run instead of this etcdpy")
     add("--directory", help="directory for the data; its disk determines the speed of writes")
