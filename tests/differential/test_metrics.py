@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy.proto import election_pb2, lock_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.client import Client, Refusal
+from tests.support.client import Client, Refusal, WatchStream
 from tests.support.scrape import Labels, Scrape, fetch, scrape
 from tests.support.server import pair
 
@@ -114,16 +114,26 @@ def run_requests(client: Client) -> None:
     client.call(pb.MemberListRequest())
 
 
-def watch_events(client: Client) -> None:
-    """Create two watches on one stream, which stays open, and wait for three events on each."""
+def watch_events(client: Client, *earlier: WatchStream) -> WatchStream:
+    """Create two watches on one stream, which stays open, and wait for three events on each.
+
+    The streams of `earlier` calls get these events too.
+    """
     stream = client.watch_stream()
     stream.create(key=b"w")
     stream.create(key=b"w", range_end=b"x")
     assert stream.wait(lambda: sum(response.created for response in stream.responses) == 2)
+    before = {one: count_events(one) for one in (stream, *earlier)}
     for number in (1, 2, 3):
         client.put(b"w", b"%d" % number)
         # Events that arrive together at a member are sent in one response.
-        assert stream.wait(lambda: sum(len(one.events) for one in stream.responses) == 2 * number)  # noqa: B023
+        for one, count in before.items():
+            assert one.wait(lambda: count_events(one) == count + 2 * number)  # noqa: B023
+    return stream
+
+
+def count_events(stream: WatchStream) -> int:
+    return sum(len(response.events) for response in stream.responses)
 
 
 OTHER_REQUESTS: tuple[Message, ...] = (

@@ -101,10 +101,10 @@ def collect_metrics(kind: Kind, directory: Path) -> ClusterMetrics:
         ids = {cluster.id_of(member): role for role, member in members.items()}
         with Client(leader.endpoint) as first, Client(follower.endpoint) as second:
             run_requests(second)
-            watch_events(second)
+            watched = watch_events(second)
             voter = next(identity for identity, role in ids.items() if role == FOLLOWER)
             ids[change_members(first, voter)] = LEARNER
-            watch_events(first)
+            watch_events(first, watched)
             cluster.wait_for_revision(first.revision())
             # Members measure round trips with probes every few seconds.
             for role in ROLES:
