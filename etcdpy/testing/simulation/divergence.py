@@ -204,24 +204,34 @@ class DivergenceOperator(Operator):
     def _act_as_person(self, _: object) -> None:
         """Follow the manual if the faulty member says that it needs a decision."""
         machine = self._victim
-        if machine is None or machine.process is None or not machine.database.is_faulty:
+        if machine is None or machine.process is None:
             return
-        background = machine.process.runtime.background
-        if background.repair.obstacle == UNEXPLAINED and machine.process.member.state.damage.is_outvoted:
+        background, damage = machine.process.runtime.background, machine.process.member.state.damage
+        is_waiting = background.repair.obstacle == UNEXPLAINED
+        if not machine.database.is_faulty:
+            # Its database was moved away, but the majority that outvoted it may have lost a database too.
+            if is_waiting and not damage.has_file and self._has_few_voters(machine.process):
+                self._replace_database(machine, self._differing())
+        elif is_waiting and damage.is_outvoted:
             self._replace_database(machine, [])
         elif self._lacks_majority(machine.process):
-            running = filter(None, (one.process for one in self._world.machines.values()))
-            differing = [one.machine for one in running if one.member.state.damage.opponents]
-            self._replace_database(machine, differing)
+            self._replace_database(machine, self._differing())
         elif "scrubbed" not in self._seen:  # a fault that has had no effect is found by the next pass
             self._seen.add("scrubbed")
             machine.process.run_pending(background.scrubber.restart)
 
+    def _differing(self) -> list[Machine]:
+        running = filter(None, (one.process for one in self._world.machines.values()))
+        return [one.machine for one in running if one.member.state.damage.opponents]
+
     def _lacks_majority(self, faulty: Process) -> bool:
         """Return whether a difference has no known cause, and too few voters are left to decide it."""
         standing = faulty.runtime.background.comparison.standing
-        if not faulty.member.state.damage.opponents or not standing.is_scrubbed:
-            return False
+        is_unexplained = bool(faulty.member.state.damage.opponents) and standing.is_scrubbed
+        return is_unexplained and self._has_few_voters(faulty)
+
+    def _has_few_voters(self, faulty: Process) -> bool:
+        """Return whether the other voters that wait for no decision are less than a majority."""
         running = filter(None, (one.process for one in self._world.machines.values()))
         obstacles = {one.machine.id: one.runtime.background.repair.obstacle for one in running}
         waiting = {one for one, obstacle in obstacles.items() if obstacle in (UNEXPLAINED, SOURCES_DIFFER)}
