@@ -133,10 +133,10 @@ def measured_peers(member: ClusterMember) -> set[str]:
 def clusters(
     reference: Kind, candidate: Kind, tmp_path_factory: pytest.TempPathFactory
 ) -> tuple[ClusterMetrics, ClusterMetrics]:
+    kinds = (reference, candidate)
+    directories = [tmp_path_factory.mktemp(kind.name) for kind in kinds]  # `mktemp` is not thread-safe
     with ThreadPoolExecutor(2) as pool:
-        theirs, ours = pool.map(
-            lambda kind: collect_metrics(kind, tmp_path_factory.mktemp(kind.name)), (reference, candidate)
-        )
+        theirs, ours = pool.map(collect_metrics, kinds, directories)
     return theirs, ours
 
 
