@@ -1,4 +1,4 @@
-"""Tells `deploy/compose/restore.sh` whether a restored database would leave the secure cluster open.
+"""Checks that a restored database has authentication enabled, for `deploy/compose/restore.sh`.
 
 A root password applies only to a new cluster, and restored data keeps its own users.
 """

@@ -120,7 +120,7 @@ class EntryFetches:
         return ready_index if batches else UNLIMITED
 
     def count_step(self, rows: int) -> None:
-        """Record that a step has applied so many rows of the first entry, which is not finished."""
+        """Record that a step has applied `rows` rows of the first entry without finishing it."""
         if self._batches and self._batches[0].is_paused:
             self._batches[0].rows_ahead -= rows
 
