@@ -47,8 +47,7 @@ def fill(client):
 
 
 def end_outage(ctl, server, client):
-    """Fill the database, take the advised steps, and return the reports before and after them."""
-    fill(client)
+    """Take the advised steps on a full database, and return the reports before and after them."""
     command = (f"--endpoints={server.endpoint}", "usage", "-w", "json")
     eventually(lambda: "NOSPACE" in ctl(command[0], "alarm", "list"))
     before = json.loads(ctl(*command))
@@ -70,11 +69,14 @@ def end_outage(ctl, server, client):
 
 def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
     with Server(candidate, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
+        fill(client)
+        command = (f"--endpoints={server.endpoint}", "usage")
+        # The file grows only with a flush.
+        eventually(lambda: json.loads(ctl(*command, "-w", "json"))["database"]["file_bytes"] > 1_500_000)
         before, after = end_outage(ctl, server, client)
         assert before["total"]["history_bytes"] > 1_500_000 > 100 > after["total"]["history_bytes"]
         assert before["notes"] == []
         assert min(before["database"]["file_bytes"], before["database"]["volume_free_bytes"]) > 1_500_000
-        command = (f"--endpoints={server.endpoint}", "usage")
         assert r"\xff\x0a" in ctl(*command, "--keys=20")
         assert "/registry/leases/" not in ctl(*command, "/registry/pods/", "-w", "table")
         enable_auth(client)
@@ -85,6 +87,7 @@ def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
 
 def test_a_full_database_of_etcd(ctl, reference, tmp_path):
     with Server(reference, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
+        fill(client)
         before, _ = end_outage(ctl, server, client)
         assert before["total"]["history_bytes"] is None
         assert "only current values" in before["notes"][0]

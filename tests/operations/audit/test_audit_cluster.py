@@ -110,6 +110,29 @@ class Stage:
 
         asyncio.run(everybody())
 
+    def change_in_each_way(self, user):
+        """Make each kind of change once. Which of them `run` makes depends on the order of its callers."""
+        member, token = self.cluster.members[0], self.tokens[user]
+        deleted = self.key(user)
+        revoked, expiring = next(self.numbers), next(self.numbers)
+        requests = [
+            pb.PutRequest(key=deleted),
+            pb.DeleteRangeRequest(key=deleted),
+            pb.LeaseGrantRequest(ID=revoked, TTL=600),
+            pb.TxnRequest(success=[put(self.key(user))]),
+            lock_pb2.LockRequest(name=self.key(user), lease=revoked),
+            pb.LeaseRevokeRequest(ID=revoked),
+            pb.LeaseGrantRequest(ID=expiring, TTL=2),
+            pb.PutRequest(key=self.key(user), lease=expiring),
+        ]
+
+        async def send():
+            async with aiohttp.ClientSession() as session:
+                for request in requests:
+                    await self.over_websocket(session, member.url, request, token)
+
+        asyncio.run(send())
+
     def finish(self):
         """Wait until the leases have expired. Return the events by revision, and all members' lines."""
         eventually(lambda: not self.leases())
@@ -179,6 +202,7 @@ def check_change(lines, events):
 
 
 def test_changed_lines_are_the_revisions_of_a_watch(stage):
+    stage.change_in_each_way("ann")
     stage.run(25)
     eventually(lambda: not stage.leases())
     # Its restart replays the log, and then it needs a snapshot.
