@@ -47,23 +47,23 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.raft.errors import MalformedMessage
-from etcdpy.server import backup_settings, force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
-from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
+from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.base.extension import CorruptExtension
+from etcdpy.server.base.platform import MemberLoop, Platform, ThreadWorker
+from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
-from etcdpy.server.errors import PermanentlyRemoved, UnreadableEntry
-from etcdpy.server.exception_handler import ExceptionHandler
-from etcdpy.server.extension import CorruptExtension
-from etcdpy.server.platform import MemberLoop, Platform, ThreadWorker
-from etcdpy.server.processors import processor_count
+from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
+from etcdpy.server.process.exception_handler import ExceptionHandler
+from etcdpy.server.process.processors import processor_count
+from etcdpy.server.report import backup_settings
 from etcdpy.server.report import startup_settings as config_report
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
-from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
-from etcdpy.server.startup import bootstrap
+from etcdpy.server.startup import bootstrap, force_flag
 from etcdpy.server.startup.advice import with_way_out
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles

@@ -85,7 +85,7 @@ def run_command(arguments: list[str], root_password: str) -> int:
             return check_config(error, messages)
         return reject_settings(open_logger(), arguments, messages, error)
     # Imported here because `logging` is slow to import.
-    from etcdpy.server.exception_handler import capture_python_logs
+    from etcdpy.server.process.exception_handler import capture_python_logs
 
     capture_python_logs(log)
     try:

@@ -26,7 +26,7 @@ from etcdpy.net.tls.identity import has_name
 from etcdpy.net.tls.member_files import find_file_problems
 from etcdpy.net.tls.private_file import has_files_in_memory
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
-from etcdpy.server import backup_settings
+from etcdpy.server.report import backup_settings
 from etcdpy.server.startup import bootstrap
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,

@@ -1,26 +1,25 @@
 """One member of a cluster: it turns requests into log entries, saves them, and applies the committed ones.
 
-    member, inbox, proposals    the Raft node, the state, and the proposals that wait for Raft or for a result
-    raft_loop                   feeds Raft, then saves, sends and applies its output (`committed_entries`)
-    linearizable_reads          reads that wait for a read index (lease renewals use `quorum_contact`)
-    leader_monitor, lost_proposals, forwarded_proposals     what happens around a leader change
-    member_api                  what clients can request; also `logins`, `membership_changes` and `downgrade`
-    account_log                 log lines about users, roles, failed logins and rejected tokens
-    peer_api, peers             what peers can request, and what the member needs from the peer port
-    runtime, platform           assemble a member from a clock, a disk and threads, real or simulated
-    ticker                      the timer; a follower ticks when the heartbeat arrives
-    damage_guard                what clients get from a member whose database is damaged
-    history, origin, stored_id  tell clusters apart that were bootstrapped or restored with the same flags
-    scheduler                   runs long work in short steps
-    agreement/                  compares the keys with those of the other members
-    apply/                      applies one entry to the state
-    background/                 periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks
-    disk/                       writes the Raft log
-    repair/, damage             finds damage in the database, and repairs it from another member
-    report/                     metrics and status; the counts are kept in `counters`
-    snapshots/                  sends and receives the database
-    space/                      the quota, full disks and defragmentation
-    startup/                    opens or creates the data directory
+The layers, from the top; each imports only those below it:
+
+    peer_api        what peers can request
+    runtime         assembles a member from a clock, a disk and threads, real or simulated
+    requests/       what clients can request
+    loop/           feeds Raft, then saves, sends and applies its output
+    report/         metrics and status
+    background/     periodic tasks: leases, compaction, Raft snapshots, watch delivery, checks
+    space/          the quota, full disks and defragmentation
+    startup/        opens or creates the data directory
+    snapshots/      sends and receives the database
+    repair/         finds damage in the database, and repairs it from another member
+    agreement/      compares the keys with those of the other members
+    disk/           writes the Raft log
+    process/        file descriptors, CPUs and uncaught exceptions
+    core/           `Member`: the Raft node, the state, and the requests that wait for Raft
+    apply/          applies one entry to the state
+    base/           errors, proposals, the scheduler, and the interfaces to the system and to peers
+
+`config`, `config_kinds` and `log` only keep deprecated names importable.
 
 Dependencies go one way: `RaftLoop` calls the tasks, and the tasks use `Member` or its parts. `Member` does
 not refer back to either. `Runtime` creates them all. The invariants are:
@@ -32,5 +31,5 @@ not refer back to either. `Runtime` creates them all. The invariants are:
   store is still current.
 - An unexpected exception in a callback stops the member (`Member.run`). A restart recovers from the WAL.
 
-Start with `member.py`, then `raft_loop.py`.
+Start with `core/member.py`, then `loop/raft_loop.py`.
 """

@@ -17,11 +17,11 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.raft.messages import Message as RaftMessage
 from etcdpy.raft.messages import MessageType
-from etcdpy.server import renewal_batches
-from etcdpy.server.damage import REPAIR_CONTEXT, Health
-from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
-from etcdpy.server.membership_changes import NOT_READY
+from etcdpy.server.base import renewal_batches
+from etcdpy.server.base.damage import REPAIR_CONTEXT, Health
+from etcdpy.server.base.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.report.status import versions_json
+from etcdpy.server.requests.membership_changes import NOT_READY
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.auth import NO_USER, AuthError
 from etcdpy.state.cluster.founding import FoundingReport, Stage
@@ -32,9 +32,9 @@ from etcdpy.state.mvcc import Compacted, FutureRevision
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.comparison_messages import Question
-    from etcdpy.server.origin import Lineage
-    from etcdpy.server.proposals import Response, Result
+    from etcdpy.server.base.comparison_messages import Question
+    from etcdpy.server.base.proposals import Response, Result
+    from etcdpy.server.core.origin import Lineage
     from etcdpy.server.runtime import Runtime
     from etcdpy.state.mvcc import HashKV
 

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.server.background.tasks import BackgroundTasks
-from etcdpy.server.errors import PermanentlyRemoved
-from etcdpy.server.extension import CorruptExtension
-from etcdpy.server.logins import Logins
-from etcdpy.server.member import Member
-from etcdpy.server.member_api import MemberApi
-from etcdpy.server.membership_changes import Reconfiguration
-from etcdpy.server.raft_loop import RaftLoop
+from etcdpy.server.base.errors import PermanentlyRemoved
+from etcdpy.server.base.extension import CorruptExtension
+from etcdpy.server.core.member import Member
+from etcdpy.server.loop.raft_loop import RaftLoop
+from etcdpy.server.loop.ticker import Ticker
+from etcdpy.server.requests.logins import Logins
+from etcdpy.server.requests.member_api import MemberApi
+from etcdpy.server.requests.membership_changes import Reconfiguration
 from etcdpy.server.snapshots import SnapshotSender
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
-from etcdpy.server.ticker import Ticker
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.mvcc import MvccError
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.base.peers import Peers, Transport
+    from etcdpy.server.base.platform import Platform
+    from etcdpy.server.core.state import State
     from etcdpy.server.disk.log_writer import Disk
-    from etcdpy.server.peers import Peers, Transport
-    from etcdpy.server.platform import Platform
-    from etcdpy.server.state import State
     from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.net.http1.limits import HttpLimits
-from etcdpy.server.descriptors import FORWARDING_CONNECTIONS_MAX, PEER_CONNECTIONS_MIN
+from etcdpy.server.process.descriptors import FORWARDING_CONNECTIONS_MAX, PEER_CONNECTIONS_MIN
 from tests.api.rpc.listening import Peer
 from tests.attacks.harness import run
 from tests.support.groups import sized

@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 
 # A member without a leader campaigns at least once in two election timeouts.

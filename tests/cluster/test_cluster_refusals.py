@@ -12,8 +12,8 @@ from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.config.logs.logger import Logger
 from etcdpy.embed import start
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.downgrade import handle_downgrade
-from etcdpy.server.errors import Stopped
+from etcdpy.server.base.errors import Stopped
+from etcdpy.server.requests.downgrade import handle_downgrade
 from tests.server.three_members import TICK_S, ThreeMembers
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import cluster, configurations, put, run
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy import embed
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
 
 TOO_MANY = Refusal("UNKNOWN", "etcdserver: too many requests")
 TRANSFER = "etcdserver: request timed out, leader transfer took too long"
@@ -103,7 +103,7 @@ def refused_writes(server: embed.Server) -> list[Message | Refusal]:
 def test_writes_are_refused_when_too_many_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with cluster(tmp_path, size=1) as servers:
-            monkeypatch.setattr("etcdpy.server.member.WAITING_BYTES_MAX", -1)
+            monkeypatch.setattr("etcdpy.server.core.member.WAITING_BYTES_MAX", -1)
             refused = await asyncio.to_thread(refused_writes, servers[0])
             assert refused == [TOO_MANY] * 6
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy import embed
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from tests.support.programs import Kind
 
 

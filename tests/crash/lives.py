@@ -21,9 +21,9 @@ from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot
-from etcdpy.server.errors import NoSpace
-from etcdpy.server.platform import DEFAULT_LIMITS
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.base.platform import DEFAULT_LIMITS
+from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.snapshots import incoming, receiving
 from etcdpy.server.space import alarm_clearing, auto_defragmentation
 from etcdpy.server.space.actions import Action

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import TABLE
-from etcdpy.server.errors import Damaged, FlushStalled
+from etcdpy.server.base.errors import Damaged, FlushStalled
 from tests.conftest import ROOT
 from tests.differential.test_error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
 from tests.differential.test_errors import REFUSED

@@ -17,7 +17,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfState, HardState, Snapshot
-from etcdpy.server.member import Identity
+from etcdpy.server.core.member import Identity
 from etcdpy.server.startup.bootstrap import DataDirectoryError, layout
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.bolt import write_file

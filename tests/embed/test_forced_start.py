@@ -13,7 +13,7 @@ from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.startup.bootstrap import layout
 
 

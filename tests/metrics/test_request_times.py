@@ -11,7 +11,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation.metrics.histogram import Histogram
-from etcdpy.server.counters import RequestTimes, WatchTimes
+from etcdpy.server.core.counters import RequestTimes, WatchTimes
 from tests.support.inprocess import configurations, put, run
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def test_a_request_that_raft_has_not_accepted_counts_as_failed(
         server = await embed.start(config, Logger.silent())
         member, clock = server.member, server.member.clock
         assert (await put(server, b"k", b"v")).error is None
-        monkeypatch.setattr("etcdpy.server.raft_loop.UNAPPLIED_ENTRIES_MAX", -1)  # writes wait
+        monkeypatch.setattr("etcdpy.server.loop.raft_loop.UNAPPLIED_ENTRIES_MAX", -1)  # writes wait
         writing = asyncio.ensure_future(put(server, b"k", b"v"))
         await asyncio.sleep(0)  # it is proposed
         monkeypatch.setattr(member, "clock", lambda: clock() + member.request_timeout_s)

@@ -9,7 +9,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.server.space.actions import Action
     from etcdpy.server.space.own_alarm import Cause
     from etcdpy.testing.simulation.machine import Process

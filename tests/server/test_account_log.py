@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.account_log import FAILURE_LINES_MAX, FAILURE_PERIOD_S, FailureLog
+from etcdpy.server.core.account_log import FAILURE_LINES_MAX, FAILURE_PERIOD_S, FailureLog
 from tests.operations.audit.auditing import PASSWORD, audited, never, put, require_login
 from tests.support.client import Client
 

@@ -13,8 +13,8 @@ from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import ENTRIES_MAX, Trail
-from etcdpy.server.comparison_messages import Answer
-from etcdpy.server.errors import Outvoted
+from etcdpy.server.base.comparison_messages import Answer
+from etcdpy.server.base.errors import Outvoted
 from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES

@@ -8,7 +8,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.errors import NoSpace
+from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.space.allowance import ALLOWED_BYTES
 from etcdpy.state.auth import NO_USER, AuthInfo, PermissionDenied
 from tests.server.space_cluster import SpaceCluster

@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.server.caller_queue import NEWCOMER_TURNS_MAX, OVERLOAD_S, CallerQueue
+from etcdpy.server.requests.caller_queue import NEWCOMER_TURNS_MAX, OVERLOAD_S, CallerQueue
 
 
 class Queue(CallerQueue):

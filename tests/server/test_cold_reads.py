@@ -15,7 +15,7 @@ from etcdpy.api.callbacks import result_of
 from etcdpy.client import prefix
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import entry_fetches
-from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.startup import databases
 from etcdpy.storage.backend import Bucket

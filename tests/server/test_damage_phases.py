@@ -1,9 +1,9 @@
-"""The state machine of `server.damage`, driven as the member's tasks drive it."""
+"""The state machine of `server.base.damage`, driven as the member's tasks drive it."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdpy.server.damage import TRANSITIONS, Cause, Damage, Phase
+from etcdpy.server.base.damage import TRANSITIONS, Cause, Damage, Phase
 from etcdpy.state.mvcc.errors import Finding
 
 RECORD = Finding("a record", is_record=True)

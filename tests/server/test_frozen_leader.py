@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.errors import LeaderChanged, Stopped
-from etcdpy.server.member_api import MemberApi
+from etcdpy.server.base.errors import LeaderChanged, Stopped
+from etcdpy.server.requests.member_api import MemberApi
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers, disk
 
 if TYPE_CHECKING:
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.testing.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member

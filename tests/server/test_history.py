@@ -9,8 +9,8 @@ import pytest
 from etcdpy.config.logs.logger import Logger
 from etcdpy.raft.codec import encode_entry
 from etcdpy.raft.messages import Entry, EntryType
-from etcdpy.server.history import HISTORY_NAME, NO_HISTORY, REPEAT_S, History
-from etcdpy.server.origin import Lineage
+from etcdpy.server.core.history_id import HISTORY_NAME, NO_HISTORY, REPEAT_S, History
+from etcdpy.server.core.origin import Lineage
 from etcdpy.server.startup.bootstrap import Layout, _open_history
 from etcdpy.testing.simulation.disk import SimDisk
 

@@ -9,7 +9,7 @@ from etcdpy.api.peer.streams import APP_STREAM, MESSAGE_STREAM
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background import tasks
-from etcdpy.server.platform import DEFAULT_LIMITS
+from etcdpy.server.base.platform import DEFAULT_LIMITS
 from tests.server.three_members import TICK_S, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member

@@ -7,11 +7,13 @@ import math
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server import inbox, raft_loop, renewal_batches
-from etcdpy.server import member as member_module
 from etcdpy.server.apply import txn as txn_module
-from etcdpy.server.errors import CallerDeadline, Timeout, TooManyRequests
-from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
+from etcdpy.server.base import renewal_batches
+from etcdpy.server.base.errors import CallerDeadline, Timeout, TooManyRequests
+from etcdpy.server.core import inbox
+from etcdpy.server.core import member as member_module
+from etcdpy.server.core.inbox import PROPOSAL_OVERHEAD_BYTES
+from etcdpy.server.loop import raft_loop
 from tests.server.three_members import LEASE, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk

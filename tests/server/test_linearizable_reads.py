@@ -2,8 +2,8 @@
 
 import itertools
 
-from etcdpy.server.errors import Stopped, Timeout
-from etcdpy.server.linearizable_reads import RETRY_S, ReadQueue
+from etcdpy.server.base.errors import Stopped, Timeout
+from etcdpy.server.core.linearizable_reads import RETRY_S, ReadQueue
 
 
 class Readers:

@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
-from etcdpy.server.errors import TimeoutDueToLeaderFail
+from etcdpy.server.base.errors import TimeoutDueToLeaderFail
 from tests.server.three_members import ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member

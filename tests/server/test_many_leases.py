@@ -7,8 +7,8 @@ import pytest
 from etcdpy.api.rpc.services.lease import Lease
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.lease_expiry import LeaseExpiry
-from etcdpy.server.lease_lists import Listings, list_keys
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.requests.lease_lists import Listings, list_keys
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 

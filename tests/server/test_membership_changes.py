@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.errors import Unhealthy
-from etcdpy.server.membership_changes import CONNECTED_S, Reconfiguration
+from etcdpy.server.base.errors import Unhealthy
+from etcdpy.server.requests.membership_changes import CONNECTED_S, Reconfiguration
 
 NOW = 100.0
 

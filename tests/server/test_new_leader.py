@@ -11,7 +11,7 @@ from etcdpy.proto.lease_pb2 import LeaseInternalRequest
 from tests.server.three_members import LEASE, ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.testing.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member

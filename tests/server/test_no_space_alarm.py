@@ -8,11 +8,11 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
-from etcdpy.server.errors import NoSpace
+from etcdpy.server.base.errors import NoSpace
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from etcdpy.server.origin import NO_ORIGIN, ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY, Lineage
-from etcdpy.server.stored_id import encode_id
+from etcdpy.server.core.origin import NO_ORIGIN, ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY, Lineage
+from etcdpy.server.core.stored_id import encode_id
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.server.test_history import ADDED, ELECTED, FIRST, WAL, after_crash, recover, start
 

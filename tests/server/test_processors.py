@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from etcdpy.server.processors import processor_count
+from etcdpy.server.process.processors import processor_count
 
 V1_PERIOD = {"cpu/cpu.cfs_period_us": "100000"}
 

@@ -3,8 +3,8 @@
 import pytest
 
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.server.errors import Stopped, Timeout
-from etcdpy.server.proposals import PendingProposal, PendingProposals, RequestIds, Result
+from etcdpy.server.base.errors import Stopped, Timeout
+from etcdpy.server.base.proposals import PendingProposal, PendingProposals, RequestIds, Result
 
 
 def proposal(data: bytes, started: float, answers: list[Result]) -> PendingProposal:

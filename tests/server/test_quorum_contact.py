@@ -6,9 +6,9 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType, Message, MessageType
-from etcdpy.server import renewal_batches
 from etcdpy.server.apply.requests import wrap_request
-from etcdpy.server.quorum_contact import QuorumContact
+from etcdpy.server.base import renewal_batches
+from etcdpy.server.core.quorum_contact import QuorumContact
 from etcdpy.testing.simulation.network import Cut
 from tests.raft.network import Network
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers

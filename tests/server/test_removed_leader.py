@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.errors import LearnerNotReady
+from etcdpy.server.base.errors import LearnerNotReady
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.testing.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member

@@ -12,7 +12,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
 from etcdpy.server.background.cluster_version import VersionMonitor
-from etcdpy.server.errors import Damaged
+from etcdpy.server.base.errors import Damaged
 from etcdpy.server.repair.repair import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
@@ -27,7 +27,7 @@ from tests.server.test_volumes import MB, set_free
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.testing.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk

@@ -10,13 +10,13 @@ from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest, Internal
 from etcdpy.raft.messages import Entry, EntryType, Message, MessageType
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login, repeat_login
 from etcdpy.server.apply.requests import decode_entry, encode_request
-from etcdpy.server.errors import CallerDeadline
+from etcdpy.server.base.errors import CallerDeadline
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 FIRST_INDEX = 42
 LOGIN = InternalAuthenticateRequest(name="ann", simple_token="word").SerializeToString()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.server.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Lane, Scheduler
+from etcdpy.server.base.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Lane, Scheduler
 
 
 class Loop:

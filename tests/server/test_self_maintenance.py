@@ -6,10 +6,10 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import DecodedPut
-from etcdpy.server.errors import NoSpace
+from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.base.space_report import SpaceReport
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space_report import SpaceReport
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.tally import record_bytes

@@ -13,7 +13,7 @@ import pytest
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfState, Snapshot
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import BadSnapshot, ReceivedDatabases, incoming
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage import bolt

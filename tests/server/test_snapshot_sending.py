@@ -11,8 +11,8 @@ from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.client import EtcdError, prefix
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.damage_guard import Guard
-from etcdpy.server.errors import Stopped, TooManyRequests
+from etcdpy.server.base.errors import Stopped, TooManyRequests
+from etcdpy.server.repair.damage_guard import Guard
 from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending, stream
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket

@@ -6,10 +6,10 @@ from unittest.mock import patch
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server import raft_loop
-from etcdpy.server.damage import Phase
-from etcdpy.server.errors import FlushStalled
-from etcdpy.server.proposals import ignore_result
+from etcdpy.server.base.damage import Phase
+from etcdpy.server.base.errors import FlushStalled
+from etcdpy.server.base.proposals import ignore_result
+from etcdpy.server.loop import raft_loop
 from etcdpy.server.report.status import STALLED
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend.errors import VolumeFull

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete
 from etcdpy.server.apply.stepped_write import SteppedWrite
-from etcdpy.server.errors import UnreadableResponse
+from etcdpy.server.base.errors import UnreadableResponse
 from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.watch import WatchHub

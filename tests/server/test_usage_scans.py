@@ -5,7 +5,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageRequest
 from etcdpy.server.background.usage_scans import WAITING_MAX
-from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.base.errors import TooManyRequests
 from tests.server.three_members import ThreeMembers
 
 pytestmark = pytest.mark.patches

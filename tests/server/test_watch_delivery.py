@@ -12,8 +12,8 @@ from etcdpy.server.background.watch_delivery import (
     RESPONSE_S,
     WatchDelivery,
 )
-from etcdpy.server.counters import WatchTimes
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.core.counters import WatchTimes
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.testing.simulation.machine import HEARTBEAT_MS
 from etcdpy.testing.simulation.network import Cut
 from etcdpy.testing.simulation.simulator import Simulator
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message as Request
 
     from etcdpy.raft.messages import Message
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.testing.simulation.machine import Process
 
 LEASE = 7

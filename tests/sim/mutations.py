@@ -20,16 +20,16 @@ from etcdpy.raft.log import Log
 from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, ReadState, Role
 from etcdpy.raft.raw_node import RawNode
 from etcdpy.raft.tracker import VoteResult
-from etcdpy.server import committed_entries
 from etcdpy.server.agreement.comparison import Comparison
 from etcdpy.server.apply.requests import decode_entry, kind_of
-from etcdpy.server.committed_entries import CommittedEntries
-from etcdpy.server.errors import Timeout, TimeoutDueToLeaderFail
-from etcdpy.server.linearizable_reads import ReadQueue
-from etcdpy.server.lost_proposals import LostProposals
-from etcdpy.server.member import Member
-from etcdpy.server.member_api import MemberApi
-from etcdpy.server.raft_loop import RaftLoop
+from etcdpy.server.base.errors import Timeout, TimeoutDueToLeaderFail
+from etcdpy.server.core.linearizable_reads import ReadQueue
+from etcdpy.server.core.member import Member
+from etcdpy.server.loop import committed_entries
+from etcdpy.server.loop.committed_entries import CommittedEntries
+from etcdpy.server.loop.lost_proposals import LostProposals
+from etcdpy.server.loop.raft_loop import RaftLoop
+from etcdpy.server.requests.member_api import MemberApi
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store

@@ -26,7 +26,7 @@ from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.ticker import Ticker
+from etcdpy.server.loop.ticker import Ticker
 from etcdpy.testing.cluster import Cluster
 from tests.support.waiting import wait_until
 

@@ -1,4 +1,4 @@
-"""A worker that runs its jobs without threads (see `etcdpy.server.platform.Worker`)."""
+"""A worker that runs its jobs without threads (see `etcdpy.server.base.platform.Worker`)."""
 
 from __future__ import annotations
 

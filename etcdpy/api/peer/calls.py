@@ -15,9 +15,9 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
-from etcdpy.server.comparison_messages import COMPARE_PATH, Answer
-from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH, Health
-from etcdpy.server.space_report import SPACE_PATH, SpaceReport
+from etcdpy.server.base.comparison_messages import COMPARE_PATH, Answer
+from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH, Health
+from etcdpy.server.base.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version
 
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.forwarded_calls import Post
     from etcdpy.api.peer.local_member import LocalMember
     from etcdpy.net.http1.client import ClientResponse, HttpClient
-    from etcdpy.server.comparison_messages import Question
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerHash
+    from etcdpy.server.base.comparison_messages import Question
+    from etcdpy.server.base.peers import PeerHash
+    from etcdpy.server.core.member import Member
     from etcdpy.state.cluster.member import MemberRecord
 
 T = TypeVar("T")
@@ -47,7 +47,7 @@ LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
 
 
 class PeerCalls(LeaderRequests):
-    """Implements `server.peers.PeerRequests` over HTTP."""
+    """Implements `server.base.peers.PeerRequests` over HTTP."""
 
     def __init__(self, member: Member, client: HttpClient, local_member: LocalMember) -> None:
         super().__init__(member, self)

@@ -1,8 +1,8 @@
 """Queue the requests that a member forwards to the leader, and retry them until a response is final.
 
 Requests wait here for a free connection, so that a stalled leader does not cause one new connection per
-request. Lease renewals go to an etcdpy leader in batches (`server.renewal_batches`). A leader that does not
-support the batch endpoint gets one renewal per request. When the leader changes, in-flight requests are
+request. Lease renewals go to an etcdpy leader in batches (`server.base.renewal_batches`). A leader that does
+not support the batch endpoint gets one renewal per request. When the leader changes, in-flight requests are
 cancelled and resent to the new leader, because the former one may be frozen.
 
 All of these requests are safe to retry: a second renewal only extends the lease, LeaseTimeToLive only reads,
@@ -16,17 +16,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server import renewal_batches
-from etcdpy.server.descriptors import peer_connections_max
-from etcdpy.server.errors import NoLeader, Timeout
-from etcdpy.server.proposals import Result
+from etcdpy.server.base import renewal_batches
+from etcdpy.server.base.errors import NoLeader, Timeout
+from etcdpy.server.base.proposals import Result
+from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.state.lease import LeaseNotFound
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Done
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.core.member import Member
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.errors import Refused
 from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
-from etcdpy.server.history import NO_HISTORY
-from etcdpy.server.origin import UNKNOWN_LINEAGE, Lineage
+from etcdpy.server.core.history_id import NO_HISTORY
+from etcdpy.server.core.origin import UNKNOWN_LINEAGE, Lineage
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -23,7 +23,7 @@ RAFT_TO = "x-raft-to"
 # Carries `Database.records_page` (hexadecimal) in snapshot requests. etcd and older etcdpy releases ignore
 # it.
 RECORDS_PAGE = "x-etcdpy-records-page"
-# Header with the sender's history id in hexadecimal, if it has one (see `server.history`).
+# Header with the sender's history id in hexadecimal, if it has one (see `server.core.history_id`).
 HISTORY_ID = "x-etcdpy-history-id"
 # Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
 ORIGIN = "x-etcdpy-origin"

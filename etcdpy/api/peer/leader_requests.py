@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING
 from etcdpy.api.peer.forwarded_calls import RENEW, ForwardedCalls, Post
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
-from etcdpy.server import renewal_batches
-from etcdpy.server.errors import LearnerNotReady
-from etcdpy.server.membership_changes import member_messages
-from etcdpy.server.peers import PeerHash
-from etcdpy.server.proposals import Result
+from etcdpy.server.base import renewal_batches
+from etcdpy.server.base.errors import LearnerNotReady
+from etcdpy.server.base.peers import PeerHash
+from etcdpy.server.base.proposals import Result
+from etcdpy.server.requests.membership_changes import member_messages
 from etcdpy.state.cluster.member import decode_members
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.server.base.proposals import Done
     from etcdpy.server.peer_api import PeerApi
-    from etcdpy.server.proposals import Done
 
 TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
 

@@ -39,12 +39,12 @@ from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import MessageType
-from etcdpy.server import renewal_batches
-from etcdpy.server.comparison_messages import COMPARE_PATH, Question
-from etcdpy.server.damage import DAMAGE_PATH, REPAIR_PATH
-from etcdpy.server.descriptors import peer_connections_max
+from etcdpy.server.base import renewal_batches
+from etcdpy.server.base.comparison_messages import COMPARE_PATH, Question
+from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH
+from etcdpy.server.base.space_report import SPACE_PATH
+from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.server.snapshots import BadSnapshot
-from etcdpy.server.space_report import SPACE_PATH
 from etcdpy.state.cluster.founding import FOUNDING_PATH
 from etcdpy.storage.backend import BackendError
 
@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.transport import PeerTransport
     from etcdpy.config.logs.logger import Logger
     from etcdpy.net.http1.messages import Body, Handler, Request
-    from etcdpy.server.origin import Lineage
+    from etcdpy.server.core.origin import Lineage
 
 # A pipeline message contains at most a few entries of about 1 MiB.
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024

@@ -13,7 +13,7 @@ from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import HISTORY_MISMATCH
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.server.agreement.copies import Recipient
-from etcdpy.server.damage import REPAIR_CONTEXT
+from etcdpy.server.base.damage import REPAIR_CONTEXT
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
 
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Message
     from etcdpy.server.agreement.copies import Checked
-    from etcdpy.server.origin import Lineage
+    from etcdpy.server.base.scheduler import Scheduler
+    from etcdpy.server.core.origin import Lineage
     from etcdpy.server.runtime import Runtime
-    from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
 
 # Snapshot bytes read per scheduler step. This is small enough to keep a step under its row limit.

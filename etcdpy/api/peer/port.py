@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.server import HttpServer
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.state.cluster import MemberRecord, Url
 
 PEERS_TIMEOUT_S = 5.0

@@ -35,7 +35,7 @@ from etcdpy.api.peer.streams import (
 )
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.origin import UNKNOWN_LINEAGE
+from etcdpy.server.core.origin import UNKNOWN_LINEAGE
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.metrics import TransportMetrics
     from etcdpy.config.logs.logger import Logger
     from etcdpy.net.http1.client import ClientResponse, HttpClient
-    from etcdpy.server.origin import Lineage
+    from etcdpy.server.core.origin import Lineage
 
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 

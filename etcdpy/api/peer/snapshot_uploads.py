@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
     from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.extension import Extension
+    from etcdpy.server.base.extension import Extension
     from etcdpy.server.snapshots import IncomingFile, ReceivedDatabases
 
 

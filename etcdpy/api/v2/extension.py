@@ -13,8 +13,8 @@ from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Store, apply_re
 from etcdpy.api.v2.store.rows import V2Rows
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.raft.messages import ConfChangeType
-from etcdpy.server.extension import Extension
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.extension import Extension
+from etcdpy.server.base.proposals import Result
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import decode_context
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.v2.store import V2Event
     from etcdpy.raft.messages import ConfChange
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.state.cluster.membership import BucketWriter, Membership
 
 # How often the leader removes expired keys.

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.raft.messages import Message
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Transport
+    from etcdpy.server.base.peers import Transport
+    from etcdpy.server.core.member import Member
 
 RATE_MESSAGES_MAX = 200
 RATE_SILENCE_S = 1.0

@@ -21,7 +21,7 @@ from etcdpy.config import process
 from etcdpy.config.logs.logger import open_logger
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting
 from etcdpy.net.http1.listening import is_local, is_wildcard
-from etcdpy.server.exception_handler import ExceptionHandler
+from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import split_host_port
 
 if TYPE_CHECKING:

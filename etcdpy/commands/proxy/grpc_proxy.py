@@ -26,7 +26,7 @@ from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.files import read_certificates
 from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import Setup, path_or_none
-from etcdpy.server.exception_handler import ExceptionHandler
+from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import BadUrl, Url
 
 if TYPE_CHECKING:

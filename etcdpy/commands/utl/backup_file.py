@@ -19,7 +19,7 @@ from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb
 from etcdpy.commands.utl.output import log_warning
 from etcdpy.commands.utl.unflushed import warn_if_behind_log
 from etcdpy.commands.utl.unpacking import open_unpacked
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket

@@ -25,9 +25,9 @@ from etcdpy.foundation.interruption import DeferredSignals
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
-from etcdpy.server.origin import ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY
+from etcdpy.server.core.origin import ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY
+from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
-from etcdpy.server.stored_id import encode_id
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError, Bucket
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from etcdpy.raft.messages import HardState, Snapshot
-    from etcdpy.server.member import Identity
+    from etcdpy.server.core.member import Identity
 
 
 MEMBER_DIRECTORY: Final = "member"
@@ -108,7 +108,7 @@ def finish_log(
 
 
 def record_origin(layout: Layout) -> None:
-    """Mark a finished database and log as the beginning of a new history. See `server.origin`.
+    """Mark a finished database and log as the beginning of a new history. See `server.core.origin`.
 
     Raises:
         CommandError: the database cannot be written.

@@ -28,7 +28,7 @@ from etcdpy.commands.utl.output import ResultValue, check_format, log_info, prin
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
-from etcdpy.server.member import Identity
+from etcdpy.server.core.member import Identity
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.cluster.bootstrap import check_advertised_urls, initial_conf_changes, new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls

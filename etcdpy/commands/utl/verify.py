@@ -19,7 +19,7 @@ from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.read_errors import is_unreadable
-from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import HEAD_BYTES, IDENTITY_IDS, IDENTITY_KEY
 from etcdpy.state.mvcc.errors import Finding

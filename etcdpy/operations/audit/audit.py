@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.router import Observe
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 TICK_S: Final = 1.0
 # Repeated failures are summed up, and lost lines reported in the ordinary log, once in this many ticks.

@@ -11,8 +11,8 @@ from etcdpy.operations.audit.recorder import ADMIN, ALL, WRITES
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import lock_pb2 as lock
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.account_log import permission_name
 from etcdpy.server.apply.alarms import name_of
+from etcdpy.server.core.account_log import permission_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Request as HttpRequest
     from etcdpy.operations.audit.recorder import Caller, Recorder
     from etcdpy.proto.etcdserver_pb2 import Request
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.base.proposals import Done, Result
 
 _VIA: Final = ',"via":"v2"'
 _WRITES: Final = {"PUT": "put", "POST": "put", "DELETE": "delete"}

@@ -17,9 +17,9 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.config.settings import Config
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.errors import UnreadableEntry
-from etcdpy.server.platform import DEFAULT_LIMITS, Limits
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.errors import UnreadableEntry
+from etcdpy.server.base.platform import DEFAULT_LIMITS, Limits
+from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import build_state
 from etcdpy.state.auth.tokens import NoTokens
 from etcdpy.state.cluster.member import MalformedMember
@@ -31,9 +31,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.extension import Extension
-    from etcdpy.server.proposals import Result
-    from etcdpy.server.state import State
+    from etcdpy.server.base.extension import Extension
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo, Tokens
     from etcdpy.storage.backend import Backend
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.format import Mark, Period
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
 
 # The marks of a grant and of its revocation may come from two members, whose clocks and delays differ.
 EXPIRY_MARGIN_S: Final = 10

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.format import BaseManifest
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
 
 GC_THRESHOLD: Final = 100_000
 HEAD_BYTES: Final = 32  # enough to recognise a database

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
     from etcdpy.state.mvcc.records import Event
 

@@ -19,7 +19,7 @@ from etcdpy.storage.backend import Bucket
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
 
 NAMES_SHOWN_MAX: Final = 10
 # The parts of a state that are equal on all members. Their names appear in the report of `verify`.

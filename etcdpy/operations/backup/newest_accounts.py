@@ -13,7 +13,7 @@ from etcdpy.operations.backup.comparison import Accounts
 from etcdpy.operations.backup.errors import DamagedError
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import kind_of
-from etcdpy.server.errors import UnreadableEntry
+from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import NAMES, Bucket
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from etcdpy.operations.backup.bases import no_progress, opened_base
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.workspace import workspace
-from etcdpy.server.errors import UnreadableEntry
+from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
     from etcdpy.operations.backup.moments import Moment
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.state.mvcc import Store
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.bases import ShowProgress
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
 
 
 @dataclass(slots=True)

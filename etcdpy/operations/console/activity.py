@@ -6,7 +6,7 @@ from collections import deque
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
 
-from etcdpy.server.counters import REQUEST_BOUNDS
+from etcdpy.server.core.counters import REQUEST_BOUNDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

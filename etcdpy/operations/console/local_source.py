@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.client.rpcs import UnaryRpc
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 T = TypeVar("T")
 Request = TypeVar("Request", bound="Message")

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.client import HttpClient
     from etcdpy.operations.join.decision import Seen
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.state.cluster.bootstrap import Cluster
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 0.5

@@ -21,7 +21,7 @@ from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.operations.join.decision import Dial
-from etcdpy.server.descriptors import peer_connections_max
+from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.state.cluster.founding import FOUNDING_PATH
 
 if TYPE_CHECKING:

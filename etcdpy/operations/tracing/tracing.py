@@ -26,7 +26,7 @@ from etcdpy.config.validation import SAMPLING_RATE_MAX
 from etcdpy.operations.tracing.calls import KeepAliveCall, ServerCall, TracedCall, WatchCall
 from etcdpy.operations.tracing.operations import OPERATIONS
 from etcdpy.proto.rpc_pb2 import LeaseGrantRequest
-from etcdpy.server.errors import CallerDeadline, RequestTooLarge, Stopped, Timeout, TooManyRequests
+from etcdpy.server.base.errors import CallerDeadline, RequestTooLarge, Stopped, Timeout, TooManyRequests
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.urls import is_loopback
 
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.config.settings import Config
-    from etcdpy.server.member_api import MemberApi
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.base.proposals import Done, Result
+    from etcdpy.server.requests.member_api import MemberApi
 
 # The instrumentation scopes that etcd 3.7 reports. Its RPC spans come from the otelgrpc library.
 CALL_SCOPE = ("go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc", "0.68.0")

@@ -24,17 +24,17 @@ from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
-from etcdpy.server.comparison_messages import Answer, Found, Question, Report, Span
+from etcdpy.server.base.comparison_messages import Answer, Found, Question, Report, Span
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
     from etcdpy.server.agreement.hashes import ComputeHash
-    from etcdpy.server.comparison_messages import Mark, Sums
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Peers
-    from etcdpy.server.platform import Platform
+    from etcdpy.server.base.comparison_messages import Mark, Sums
+    from etcdpy.server.base.peers import Peers
+    from etcdpy.server.base.platform import Platform
+    from etcdpy.server.core.member import Member
 
     Done = Callable[[], None]
 

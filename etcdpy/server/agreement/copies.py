@@ -9,15 +9,15 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from etcdpy.server.comparison_messages import Found
+from etcdpy.server.base.comparison_messages import Found
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.server.agreement.comparison import Comparison
     from etcdpy.server.agreement.peer import Peer
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Timer
+    from etcdpy.server.base.platform import Timer
+    from etcdpy.server.core.member import Member
 
     # Called with why the database must not be sent, or with "".
     Checked = Callable[[str], None]

@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass
 from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.comparison_messages import Found
+from etcdpy.server.base.comparison_messages import Found
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.config.logs.logger import Logger
-    from etcdpy.server.comparison_messages import Report
+    from etcdpy.server.base.comparison_messages import Report
 
 DISAGREEMENT_NAME: Final = "disagreement"
 

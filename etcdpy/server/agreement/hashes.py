@@ -11,9 +11,9 @@ from etcdpy.storage.backend import READ_ERRORS
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerHash, PeerRequests
-    from etcdpy.server.platform import Timer
+    from etcdpy.server.base.peers import PeerHash, PeerRequests
+    from etcdpy.server.base.platform import Timer
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc import HashKV
 
     ComputeHash = Callable[[int, Callable[[HashKV | None, Exception | None], None]], None]

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.comparison_messages import Answer, Mark
+    from etcdpy.server.base.comparison_messages import Answer, Mark
 
     Done = Callable[[], None]
 

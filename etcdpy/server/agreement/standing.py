@@ -6,13 +6,13 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.agreement.disagreement import Difference, agreed_index, explains, is_confirmed
-from etcdpy.server.comparison_messages import Found, Report
+from etcdpy.server.base.comparison_messages import Found, Report
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.server.agreement.disagreement import Disagreement
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
 
     Scrub = Callable[[Callable[[], None]], None]
 

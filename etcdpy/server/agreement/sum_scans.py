@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from google_crc32c import extend
 
-from etcdpy.server.comparison_messages import Sums
+from etcdpy.server.base.comparison_messages import Sums
 from etcdpy.state.mvcc.hash import joined
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket
@@ -20,9 +20,9 @@ from etcdpy.storage.backend import READ_ERRORS, Bucket
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from etcdpy.server.comparison_messages import Span
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Timer
+    from etcdpy.server.base.comparison_messages import Span
+    from etcdpy.server.base.platform import Timer
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import BackendError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.comparison_messages import Mark
+from etcdpy.server.base.comparison_messages import Mark
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc import Store

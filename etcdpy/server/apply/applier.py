@@ -18,7 +18,7 @@ from etcdpy.server.apply.request_kinds import RequestKind
 from etcdpy.server.apply.short_writes import EMPTY_RESPONSE, apply_delete_key, apply_short_txn
 from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.server.apply.txn import apply_put
-from etcdpy.server.errors import (
+from etcdpy.server.base.errors import (
     AppliedWithoutSpace,
     Corrupt,
     NoSpace,
@@ -26,7 +26,7 @@ from etcdpy.server.errors import (
     ServerError,
     UnreadableResponse,
 )
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.proposals import Result
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.version import Version
 from etcdpy.state.lease import LeaseError
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.alarms import Alarms
     from etcdpy.server.apply.permissions import PermissionChecks
     from etcdpy.server.apply.quota import Quota
-    from etcdpy.server.extension import Extension
-    from etcdpy.server.proposals import Response
+    from etcdpy.server.base.extension import Extension
+    from etcdpy.server.base.proposals import Response
     from etcdpy.state.auth import AuthInfo, AuthStore
     from etcdpy.state.cluster.membership import Membership
     from etcdpy.state.lease import Lessor

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from etcdpy.proto import rpc_pb2
-from etcdpy.server.errors import (
+from etcdpy.server.base.errors import (
     DuplicateKey,
     EmptyKey,
     InvalidSortOption,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.proposals import Response
+    from etcdpy.server.base.proposals import Response
     from etcdpy.state.auth import AuthInfo
 
 

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.raft.raw_node import RawNode
+    from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.scheduler import Scheduler
     from etcdpy.storage.wal import EntryReader
 
 

@@ -23,9 +23,9 @@ from etcdpy.state.cluster.version import Version, decide_cluster_version, minimu
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Connections, PeerRequests
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.peers import Connections, PeerRequests
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
 
 CHECK_INTERVAL_S = 4.0
 # The longest pause, in case a proxy between the members hides a restart.

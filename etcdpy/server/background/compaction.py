@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.auto_compaction import AutoCompactor
 from etcdpy.server.background.compaction_holds import CompactionHolds
-from etcdpy.server.errors import DataLoss
+from etcdpy.server.base.errors import DataLoss
 from etcdpy.storage.backend.fetching import Queue
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Timer
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.platform import Timer
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
     from etcdpy.server.space.volumes import VolumeMonitor
     from etcdpy.state.mvcc.compaction import Compactor
     from etcdpy.storage.backend import BackendError

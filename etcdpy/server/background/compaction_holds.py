@@ -6,7 +6,7 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc.compaction import HeldResponse
 
 # How long reads may delay one compaction. Without this limit, a slow client would let the database grow.

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from etcdpy.server.background.hashing import Hashing
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerHash, PeerRequests
+    from etcdpy.server.base.peers import PeerHash, PeerRequests
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc import HashKV
 
     PeerHashes = Mapping[int, PeerHash | None]

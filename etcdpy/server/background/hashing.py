@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.server.damage_guard import DamageGuard
-from etcdpy.server.errors import DataLoss, ServerError, Stopped, TooManyRequests
+from etcdpy.server.base.errors import DataLoss, ServerError, Stopped, TooManyRequests
+from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.state.mvcc import HashAllJob, MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc import HashJob, HashKV, Store
 
     Done = Callable[[Any, Exception | None], None]

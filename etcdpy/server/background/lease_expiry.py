@@ -7,14 +7,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.repair.damage_guard import DamageGuard
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Timer
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.platform import Timer
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
 
 # Maximum number of revocations in flight. There is a limit because client writes queue behind them.
 REVOKES_MAX = 1024

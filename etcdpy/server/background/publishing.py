@@ -9,8 +9,8 @@ from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
 
 
 class Publishing:

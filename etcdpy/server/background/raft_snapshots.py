@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.raft.messages import Snapshot as RaftSnapshot
+    from etcdpy.server.base.platform import Limits
+    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Limits
     from etcdpy.server.snapshots.sending import SnapshotTransfers
     from etcdpy.storage.backend import BackendError
 

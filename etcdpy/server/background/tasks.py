@@ -1,7 +1,7 @@
 """Runs a member's background tasks after each tick and after each applied batch of entries.
 
 The tasks are implemented in the other modules of this package. Tasks whose work grows with the amount of data
-run as scheduler jobs (`server.scheduler`).
+run as scheduler jobs (`server.base.scheduler`).
 
 Only the tasks whose timing clients can see run at every tick. The others are *housekeeping*, which runs once
 a second on a quiet member. It runs at every tick during heavy writes, and while anything is unusual.
@@ -24,7 +24,7 @@ from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.background.publishing import Publishing
 from etcdpy.server.background.raft_snapshots import RaftSnapshots
 from etcdpy.server.background.watch_delivery import WatchDelivery
-from etcdpy.server.proposals import ignore_result
+from etcdpy.server.base.proposals import ignore_result
 from etcdpy.server.repair.repair import Repair
 from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.snapshots.sending import SnapshotTransfers
@@ -34,11 +34,11 @@ from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:
     from etcdpy.config.settings import Config
+    from etcdpy.server.base.peers import Peers
+    from etcdpy.server.base.platform import Limits, Platform
+    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
-    from etcdpy.server.force_flag import ForceFlag
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Peers
-    from etcdpy.server.platform import Limits, Platform
+    from etcdpy.server.startup.force_flag import ForceFlag
 
 HOUSEKEEPING_S: Final = 1.0
 # After something unusual, housekeeping runs at every tick for this long, because more steps tend to follow.

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.usage_pb2 import UsageAlarm
 from etcdpy.server.apply.alarms import name_of
-from etcdpy.server.damage_guard import DamageGuard
-from etcdpy.server.errors import ServerError, TooManyRequests
+from etcdpy.server.base.errors import ServerError, TooManyRequests
+from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
@@ -17,7 +17,7 @@ from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
     from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.storage.backend.volume import Volume
 
 # Maximum number of concurrent scans. They run round-robin, so that a short scan does not have to wait for a

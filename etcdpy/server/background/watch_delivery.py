@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.counters import WatchTimes
-    from etcdpy.server.platform import Timer
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.platform import Timer
+    from etcdpy.server.base.scheduler import Scheduler
+    from etcdpy.server.core.counters import WatchTimes
     from etcdpy.state.mvcc.watch import WatchHub
 
 # Time to send and read one response, measured with the server and the clients sharing two CPUs.

@@ -1,13 +1,14 @@
 """Finds damage in the member's database, and replaces the database with that of a healthy member.
 
     repair            choosing a source, and accepting its database
+    damage_guard      what clients get from a member whose database is damaged
     hand_over         moving the leadership to a healthier member
     failed_transfers  when to ask again, and what to tell the operator
     repair_log        the limit on the rate of repairs
     scrubber          reading the whole database slowly, to find damage early
     stand_in          the empty database of a member that cannot open its own
 
-What was found is recorded in `server.damage`. The invariants are:
+What was found is recorded in `server.base.damage`. The invariants are:
 
 - Only the database is replaced. The member keeps its log, its vote and its id, and goes on voting.
 - An entry that needs damaged data is never failed. It waits for the repair.

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.server.damage import Health
-    from etcdpy.server.member import Member
+    from etcdpy.server.base.damage import Health
+    from etcdpy.server.core.member import Member
 
 
 def maybe_hand_over(member: Member, health: Mapping[int, Health]) -> None:

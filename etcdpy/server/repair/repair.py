@@ -11,8 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.server.agreement.standing import MANUAL
-from etcdpy.server.damage import Cause, Health
-from etcdpy.server.damage_guard import DamageGuard
+from etcdpy.server.base.damage import Cause, Health
+from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.failed_transfers import FailedTransfers
 from etcdpy.server.repair.hand_over import maybe_hand_over
 from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.agreement.standing import Standing
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerRequests
-    from etcdpy.server.platform import Platform
+    from etcdpy.server.base.peers import PeerRequests
+    from etcdpy.server.base.platform import Platform
+    from etcdpy.server.core.member import Member
 
 POLL_INTERVAL_S = 0.5
 SPACE_CHECK_S = 1.0

@@ -15,8 +15,8 @@ from etcdpy.storage.backend.lookups import fetch_small_buckets
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Platform
+    from etcdpy.server.base.platform import Platform
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc.scrub import Steps
     from etcdpy.storage.backend import Backend
     from etcdpy.storage.backend.fetching import Lookups

@@ -5,4 +5,5 @@ metric_names        their names, types and help texts
 status              `Maintenance.Status` and `GET /version`
 raft_status         the debug variable `raft.status`
 startup_settings    the settings that are logged at startup
+backup_settings     detects a restart without a backup flag that the member had before
 """

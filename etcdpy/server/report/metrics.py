@@ -25,10 +25,10 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
     from etcdpy.server.background.tasks import BackgroundTasks
+    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.force_flag import ForceFlag
-    from etcdpy.server.member import Member
     from etcdpy.server.space.space import Space
+    from etcdpy.server.startup.force_flag import ForceFlag
 
 _COMMIT_BOUNDS = doubling(0.001, 14)
 _INDEX_BOUNDS = doubling(0.5, 14)

@@ -11,7 +11,7 @@ from etcdpy.foundation.compilation import is_compiled
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
-from etcdpy.server.processors import processor_count
+from etcdpy.server.process.processors import processor_count
 from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster
 
 if TYPE_CHECKING:

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import name_of
-from etcdpy.server.damage_guard import quoted
+from etcdpy.server.repair.damage_guard import quoted
 from etcdpy.state.cluster.version import Version
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
-    from etcdpy.server.state import State
+    from etcdpy.server.core.member import Member
+    from etcdpy.server.core.state import State
 
 # The storage version reported for etcd 3.5 and earlier clusters, which do not store one.
 FIRST_SCHEMA: Final = Version(3, 5)

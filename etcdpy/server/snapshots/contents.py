@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.raft.messages import ConfState
-    from etcdpy.server.extension import Extension
+    from etcdpy.server.base.extension import Extension
     from etcdpy.state.cluster.membership import BucketWriter
     from etcdpy.storage import bolt
     from etcdpy.storage.backend import Reader

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.server.core.state import State
     from etcdpy.server.snapshots.stream import OpenSnapshot
-    from etcdpy.server.state import State
 
 # A snapshot that has not been read for this long may be aborted to let a compaction or a new snapshot start.
 IDLE_S_MAX = 30.0

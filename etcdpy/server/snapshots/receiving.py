@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.extension import Extension
+    from etcdpy.server.base.extension import Extension
     from etcdpy.storage.backend.long_keys import Row
 
 LOCK_SUFFIX = "-lock"

@@ -6,8 +6,8 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from etcdpy.server.damage_guard import DamageGuard
-from etcdpy.server.errors import Stopped, TooManyRequests
+from etcdpy.server.base.errors import Stopped, TooManyRequests
+from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.snapshots.contents import describe
 from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
 from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAborted, SnapshotReader
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.apply.steps import Steps
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Timer, Worker
+    from etcdpy.server.base.platform import Timer, Worker
+    from etcdpy.server.core.member import Member
     from etcdpy.storage.backend import BackendError
 
     Done = Callable[[SnapshotReader | None, Exception | None], None]

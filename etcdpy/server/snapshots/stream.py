@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import bolt
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.apply.steps import Steps
-    from etcdpy.server.damage_guard import Guard
+    from etcdpy.server.repair.damage_guard import Guard
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend.long_keys import Row
     from etcdpy.storage.backend.outlines import Outline

@@ -5,22 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.server.apply.alarms import NOSPACE, name_of
+from etcdpy.server.base.space_report import ROOM_SHARE, has_room
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.volumes import RESUME_BYTES_MIN
-from etcdpy.server.space_report import ROOM_SHARE, has_room
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerRequests
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.peers import PeerRequests
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.base.space_report import SpaceReport
+    from etcdpy.server.core.member import Member
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.volumes import VolumeMonitor
-    from etcdpy.server.space_report import SpaceReport
 
 COMMAND = "etcdpyctl alarm disarm"
 # How long the data must stay within the quota before the alarm is cleared. There are two reasons to wait.

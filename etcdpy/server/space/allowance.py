@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
-from etcdpy.server.errors import NoSpace
+from etcdpy.server.base.errors import NoSpace
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.base.proposals import Done, Result
+    from etcdpy.server.core.member import Member
     from etcdpy.state.auth import AuthInfo
 
 ALLOWED_BYTES: Final = 1 << 20

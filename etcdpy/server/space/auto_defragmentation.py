@@ -12,21 +12,21 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.base.space_report import ROOM_SHARE, has_room
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.defragmentation import defragment
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space_report import ROOM_SHARE, has_room
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import PeerRequests
+    from etcdpy.server.base.peers import PeerRequests
+    from etcdpy.server.base.space_report import SpaceReport
+    from etcdpy.server.core.member import Member
     from etcdpy.server.snapshots.sending import SnapshotTransfers
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.volumes import VolumeMonitor
-    from etcdpy.server.space_report import SpaceReport
     from etcdpy.storage.backend import BackendError
 
 # A defragmentation is due if it would free at least this fraction of the file and at least this many bytes.

@@ -15,7 +15,7 @@ from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.state.mvcc import Store
 
     DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest

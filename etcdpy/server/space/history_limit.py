@@ -15,7 +15,7 @@ from etcdpy.server.space.quota_compaction import HistorySearch
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.scheduler import Job, Scheduler
+    from etcdpy.server.base.scheduler import Job, Scheduler
     from etcdpy.state.mvcc import Store
 
 # Fraction of the volume kept free. It leaves room for the reserve, file system overhead, and a database copy

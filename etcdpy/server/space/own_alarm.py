@@ -24,8 +24,8 @@ from etcdpy.storage.backend import READ_ERRORS, Bucket
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.base.proposals import Done, Result
+    from etcdpy.server.core.member import Member
 
 CAUSE_KEY = b"no_space_cause"
 # The cause is stored above this many low bits of the request ID. If such an ID is read as a timestamp (see

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.base.space_report import has_room
 from etcdpy.server.space.actions import Action
-from etcdpy.server.space_report import has_room
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket
 from etcdpy.storage.backend.budget import StepBudget
@@ -24,8 +24,8 @@ from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
     from etcdpy.server.space.actions import Actions
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import BackendError

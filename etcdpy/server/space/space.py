@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.server.base.space_report import SpaceReport
 from etcdpy.server.space.actions import Actions
 from etcdpy.server.space.alarm_clearing import AlarmClearing
 from etcdpy.server.space.allowance import AccountAllowance
@@ -11,13 +12,12 @@ from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
 from etcdpy.server.space.own_alarm import OwnAlarm
 from etcdpy.server.space.quota_compaction import QuotaCompaction
 from etcdpy.server.space.volumes import VolumeMonitor
-from etcdpy.server.space_report import SpaceReport
 
 if TYPE_CHECKING:
+    from etcdpy.server.base.peers import Peers
+    from etcdpy.server.base.platform import Platform
+    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Peers
-    from etcdpy.server.platform import Platform
     from etcdpy.server.snapshots.sending import SnapshotTransfers
 
 # While space is ample, the volumes are measured only after this time, or this growth of the log.

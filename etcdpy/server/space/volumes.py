@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.quota import estimate_size
-from etcdpy.server.errors import NoRoomToDelete
+from etcdpy.server.base.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.delete_size import estimate_delete
 from etcdpy.server.space.history_limit import COPY_SHARE, HistoryLimit, database_bytes_max
@@ -35,13 +35,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.server.apply.quota import SizedRequest
+    from etcdpy.server.base.peers import Peers
+    from etcdpy.server.base.space_report import SpaceReport
+    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Peers
     from etcdpy.server.space.actions import Actions
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.space.own_alarm import OwnAlarm
-    from etcdpy.server.space_report import SpaceReport
     from etcdpy.storage.backend.volume import Volume
 
 DATA, WAL = "data", "wal"

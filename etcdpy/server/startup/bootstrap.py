@@ -23,24 +23,24 @@ from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.config import Config as RaftConfig
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
 from etcdpy.raft.raw_node import RawNode
-from etcdpy.server import member_log
 from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
-from etcdpy.server.damage import Damage
+from etcdpy.server.base.damage import Damage
+from etcdpy.server.base.errors import Outvoted
+from etcdpy.server.base.platform import DEFAULT_LIMITS
+from etcdpy.server.core import member_log
+from etcdpy.server.core.history_id import HISTORY_NAME, History, is_request
+from etcdpy.server.core.member import Identity
+from etcdpy.server.core.origin import ORIGIN_NAME, RESTORED_KEY
+from etcdpy.server.core.state import State
 from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
-from etcdpy.server.errors import Outvoted
-from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
-from etcdpy.server.history import HISTORY_NAME, History, is_request
-from etcdpy.server.member import Identity
-from etcdpy.server.origin import ORIGIN_NAME, RESTORED_KEY
-from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.advice import way_out
+from etcdpy.server.startup.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
-from etcdpy.server.state import State
 from etcdpy.state.auth import AuthStore
 from etcdpy.state.cluster.bootstrap import Cluster, initial_conf_changes
 from etcdpy.state.cluster.member import decode_context
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.server.platform import Databases, Limits, Platform, StatePlatform
+    from etcdpy.server.base.platform import Databases, Limits, Platform, StatePlatform
     from etcdpy.state.cluster.member import MemberRecord
     from etcdpy.storage.backend import Backend
 

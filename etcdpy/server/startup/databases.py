@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.state.mvcc.scrub import CrossCheck

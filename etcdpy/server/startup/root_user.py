@@ -12,15 +12,15 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.errors import ServerError
+from etcdpy.server.base.errors import ServerError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from google.protobuf.message import Message
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.core.member import Member
 
     Hasher = Callable[[str, Callable[[str | None, Exception | None], None]], None]
     Created = Callable[[Exception | None], None]

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.archiver.environment import BaseReader
     from etcdpy.raft.messages import Entry
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.storage.backend import Reader
     from etcdpy.testing.simulation.database import View
     from etcdpy.testing.simulation.machine import Process, World

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.server.errors import CallerDeadline, ProposalDropped, TooManyRequests
+from etcdpy.server.base.errors import CallerDeadline, ProposalDropped, TooManyRequests
 from etcdpy.state.auth import AuthError
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.testing.simulation.checkers import Violation
@@ -21,7 +21,7 @@ from etcdpy.testing.simulation.reads import read_in_steps
 if TYPE_CHECKING:
     import random
 
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.testing.simulation.checkers import StoreChecker
     from etcdpy.testing.simulation.machine import Process, World
 

@@ -16,7 +16,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.proposals import Result
 from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout

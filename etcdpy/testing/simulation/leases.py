@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.proposals import Result
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.lease.lessor import NEVER
 from etcdpy.testing.simulation.checkers import Violation

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
-from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.base.errors import TooManyRequests
 from etcdpy.state.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import DamagedRecord
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
     from etcdpy.state.mvcc import HashKV
     from etcdpy.testing.simulation.machine import Process, World
 

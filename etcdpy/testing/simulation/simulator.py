@@ -17,8 +17,8 @@ from zlib import crc32
 
 from etcdpy.raft.messages import Message
 from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.base.space_report import has_room
 from etcdpy.server.space.own_alarm import Cause
-from etcdpy.server.space_report import has_room
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket, budget

@@ -30,8 +30,8 @@ from etcdpy.net.http1.listening import close_listeners
 from etcdpy.net.http1.messages import Body
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
-from etcdpy.server.history import History
-from etcdpy.server.origin import Lineage
+from etcdpy.server.core.history_id import History
+from etcdpy.server.core.origin import Lineage
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.api.rpc.listening import LogRecorder
 from tests.api.rpc.listening import Peer as RawPeer

@@ -19,21 +19,21 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import ShortTxn
-from etcdpy.server.account_log import FailureLog
 from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.short_writes import apply_short_txn
-from etcdpy.server.counters import MemberMetrics
-from etcdpy.server.damage import Damage
-from etcdpy.server.damage_guard import Guard
-from etcdpy.server.errors import NotSupported, ServerError
-from etcdpy.server.extension import Extension
-from etcdpy.server.proposals import Done, RequestIds, Result
-from etcdpy.server.scheduler import Scheduler
-from etcdpy.server.state import State
+from etcdpy.server.base.damage import Damage
+from etcdpy.server.base.errors import NotSupported, ServerError
+from etcdpy.server.base.extension import Extension
+from etcdpy.server.base.proposals import Done, RequestIds, Result
+from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.core.account_log import FailureLog
+from etcdpy.server.core.counters import MemberMetrics
+from etcdpy.server.core.state import State
+from etcdpy.server.repair.damage_guard import Guard
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthStore, SimpleTokens
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.lease import LeaseError, LeaseNotFound, Lessor

@@ -26,7 +26,7 @@ from etcdpy.server.apply.request_checks import (
     is_txn_read_only,
     is_txn_serializable,
 )
-from etcdpy.server.errors import (
+from etcdpy.server.base.errors import (
     DuplicateKey,
     EmptyKey,
     InvalidRequest,

@@ -11,7 +11,7 @@ from etcdpy.api.rpc.grpc.backpressure import CROWDED_STEPS, READ_BYTES, Backpres
 from etcdpy.api.rpc.grpc.size_classes import class_of
 from etcdpy.api.rpc.services.read_sizes import estimate_range
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.state.auth import AuthInfo
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.api.rpc.harness import run_async

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.api.rpc.port import listeners
 from etcdpy.config.process import raise_descriptor_limit
 from etcdpy.config.settings import Config
-from etcdpy.server.descriptors import client_connections_max, peer_connections_max
+from etcdpy.server.process.descriptors import client_connections_max, peer_connections_max
 
 
 class FakeDescriptorLimit:

@@ -20,7 +20,7 @@ from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.config.settings import Config
 from etcdpy.net.http2 import PREFACE, Limits
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.scheduler import Scheduler
 from tests.api.rpc.clocks import FakeClock
 from tests.api.rpc.grpc_wire import NO_HTTP, MemoryClient, NoMember, pack_message
 from tests.api.rpc.listening import LogRecorder

@@ -16,7 +16,7 @@ from etcdpy.api.rpc.port import tls_transport
 from etcdpy.config.settings import Config
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.state.auth import passwords
 from tests.api.rpc.listening import GrpcPeer, Peer, client_port, on_both_loops, port_member, run_on
 from tests.net.http2 import wire

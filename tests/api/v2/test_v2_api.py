@@ -16,9 +16,9 @@ from etcdpy.api.v2.http import key_requests
 from etcdpy.api.v2.store import V2Error
 from etcdpy.config.logs.logger import Logger
 from etcdpy.proto.etcdserver_pb2 import Request
-from etcdpy.server import member
-from etcdpy.server.errors import NotSupported
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.errors import NotSupported
+from etcdpy.server.base.extension import Extension
+from etcdpy.server.core import member
 from etcdpy.state.cluster.v2_format import load_store
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import wait_until
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
 
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
     Test = Callable[[embed.Server, aiohttp.ClientSession], Awaitable[None]]
 

@@ -187,7 +187,7 @@ READ_BY_CONFIG = {
     "feature-gates": "config/settings.py",
     "initial-cluster-state": "config/settings.py",
     "enable-console": "config/settings.py",
-    "strict-reconfig-check": "server/membership_changes.py",
+    "strict-reconfig-check": "server/requests/membership_changes.py",
     "auto-tls": "config/validation.py",
     "logger": "config/validation.py",
 }

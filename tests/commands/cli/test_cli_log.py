@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 from etcdpy.config.logs.logger import Level, Logger, open_logger
 from etcdpy.config.logs.outputs import BadLogSetting, RotatedFile, Rotation
 from etcdpy.config.settings import Config
-from etcdpy.server.exception_handler import capture_python_logs
+from etcdpy.server.process.exception_handler import capture_python_logs
 from tests.support.groups import examples
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 MODULE = (sys.executable, "-m", "etcdpy.commands.container")
 

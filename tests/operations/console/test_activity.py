@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from etcdpy.operations.console.activity import Activity
-from etcdpy.server.counters import RequestTimes
+from etcdpy.server.core.counters import RequestTimes
 
 
 def test_samples() -> None:

@@ -11,9 +11,9 @@ from aiohttp.test_utils import RawTestServer
 
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.operations.join import force_check
-from etcdpy.server.force_flag import ONCE_NAME, WARNING_INTERVAL_S, ForceFlag, is_repeated
-from etcdpy.server.member import Identity
+from etcdpy.server.core.member import Identity
 from etcdpy.server.startup.bootstrap import StoredCluster
+from etcdpy.server.startup.force_flag import ONCE_NAME, WARNING_INTERVAL_S, ForceFlag, is_repeated
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.member import MemberRecord, encode_member
 from etcdpy.testing.simulation.disk import SimDisk

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.logins import Logins
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.proposals import Result
+from etcdpy.server.requests.logins import Logins
 from etcdpy.state.auth import AuthFailed, AuthInfo, AuthStore, InvalidAuthToken, SimpleTokens
 from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
 from etcdpy.storage.backend import Backend

@@ -31,8 +31,8 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.api.rpc.grpc.size_classes import ReadSteps, SpareSlots, class_of
 from etcdpy.net.http2 import QueueMemory
-from etcdpy.server.damage_guard import Guard
-from etcdpy.server.scheduler import CALLS, LONG_CALLS, Lane, Scheduler, Work
+from etcdpy.server.base.scheduler import CALLS, LONG_CALLS, Lane, Scheduler, Work
+from etcdpy.server.repair.damage_guard import Guard
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""The member interface that gRPC services use. `etcdpy.server.member_api` implements it; tests use fakes.
+"""The member interface that gRPC services use. `server.requests.member_api` implements it; tests use fakes.
 
 Methods with a `done` parameter do not block. They call `done` exactly once on the event loop's thread, even
 if the client has disconnected, and may do so before they return. A `Result` holds either an error or a
@@ -15,18 +15,18 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.proto import rpc_pb2
     from etcdpy.proto.usage_pb2 import UsageRequest
-    from etcdpy.server.account_log import FailureLog
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
-    from etcdpy.server.counters import MemberMetrics
-    from etcdpy.server.damage_guard import Guard
-    from etcdpy.server.logins import Caller
-    from etcdpy.server.membership_changes import MemberChange
-    from etcdpy.server.proposals import Done, RequestIds
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.proposals import Done, RequestIds
+    from etcdpy.server.base.scheduler import Scheduler
+    from etcdpy.server.core.account_log import FailureLog
+    from etcdpy.server.core.counters import MemberMetrics
+    from etcdpy.server.core.state import State
+    from etcdpy.server.repair.damage_guard import Guard
+    from etcdpy.server.requests.logins import Caller
+    from etcdpy.server.requests.membership_changes import MemberChange
     from etcdpy.server.snapshots import SnapshotReader
     from etcdpy.server.space.delete_size import DeletingRequest
-    from etcdpy.server.state import State
     from etcdpy.state.auth import AuthInfo
     from etcdpy.state.mvcc import HashKV
 

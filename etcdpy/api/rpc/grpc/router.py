@@ -23,7 +23,7 @@ from etcdpy.api.rpc.grpc.observation import Observation
 from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.server.errors import (
+from etcdpy.server.base.errors import (
     Damaged,
     InvalidClientApiVersion,
     NoLeader,
@@ -76,7 +76,8 @@ class Method:
     """A gRPC method. `handler` receives the call and the request, which is empty for a BIDI_STREAM.
 
     If `writes` is set, the RPC is delayed while its client has too many proposals in flight. Unless
-    `while_damaged` is set, it is refused while the member cannot serve its data (`server.damage_guard`).
+    `while_damaged` is set, it is refused while the member cannot serve its data
+    (`server.repair.damage_guard`).
     """
 
     path: str

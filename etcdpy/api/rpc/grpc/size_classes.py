@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.scheduler import LONG_CALLS, Lane, Work
+from etcdpy.server.base.scheduler import LONG_CALLS, Lane, Work
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.scheduler import Scheduler
 
 # The first class has reads of up to 64 KiB, and the last one those above 64 MiB.
 FIRST_CLASS_BITS: Final = 16

@@ -37,7 +37,7 @@ from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
-from etcdpy.server.scheduler import SLICE_S
+from etcdpy.server.base.scheduler import SLICE_S
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping

@@ -25,7 +25,7 @@ from etcdpy.api.rpc.port.overload_report import Delay, Reason
 from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
-from etcdpy.server.errors import Stopped
+from etcdpy.server.base.errors import Stopped
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.port.port import Port

@@ -34,7 +34,7 @@ from etcdpy.api.rpc.port.redirection import redirect
 from etcdpy.api.rpc.port.trailers import failure_trailers
 from etcdpy.net.http2 import ErrorCode, prepare_headers
 from etcdpy.proto.wire.integers import read_u32
-from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.base.errors import TooManyRequests
 
 if TYPE_CHECKING:
     from asyncio import Transport

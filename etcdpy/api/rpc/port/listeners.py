@@ -25,7 +25,7 @@ from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
-from etcdpy.server.descriptors import client_connections_max
+from etcdpy.server.process.descriptors import client_connections_max
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

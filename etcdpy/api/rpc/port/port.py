@@ -18,7 +18,7 @@ from etcdpy.api.rpc.port.overload_report import OverloadReport, Reason
 from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation.metrics import Family
 from etcdpy.net.http1.connection import ServerConnection
-from etcdpy.server.scheduler import Work
+from etcdpy.server.base.scheduler import Work
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from etcdpy.api.rpc.port.connection import TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
 from etcdpy.api.rpc.port.tls import ClientRejected, RejectionLog
-from etcdpy.server.caller_queue import CallerQueue
+from etcdpy.server.requests.caller_queue import CallerQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable

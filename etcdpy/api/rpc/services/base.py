@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.server.proposals import Done, Response, Result
+    from etcdpy.server.base.proposals import Done, Response, Result
     from etcdpy.server.space.delete_size import DeletingRequest
 
 

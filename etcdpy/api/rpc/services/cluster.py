@@ -22,7 +22,7 @@ from etcdpy.proto.rpc_pb2 import (
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 
 class Cluster(Service):

@@ -11,7 +11,7 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse
-from etcdpy.server.damage_guard import Guard
+from etcdpy.server.repair.damage_guard import Guard
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.api.rpc.grpc.router import Method
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.scheduler import Scheduler
 
     OnError = Callable[[RpcError], None]
 

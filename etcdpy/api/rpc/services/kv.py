@@ -44,7 +44,7 @@ from etcdpy.server.apply.request_checks import (
     is_txn_serializable,
 )
 from etcdpy.server.apply.txn import read_txn
-from etcdpy.server.errors import NoSpace
+from etcdpy.server.base.errors import NoSpace
 from etcdpy.state.mvcc import MvccError
 from etcdpy.state.mvcc.ranking import has_filters, is_key_order
 
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.wire.kv_requests import DecodedTxn, Operation
     from etcdpy.server.apply.quota import SizedRequest
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.base.proposals import Done, Result
 
 
 class KV(Service):

@@ -23,9 +23,9 @@ from etcdpy.proto.rpc_pb2 import (
     LeaseTimeToLiveRequest,
 )
 from etcdpy.proto.wire.responses import encode_renewal
-from etcdpy.server.errors import NoSpace, Stopped
-from etcdpy.server.lease_lists import Listings, list_leases
-from etcdpy.server.proposals import Done, Result
+from etcdpy.server.base.errors import NoSpace, Stopped
+from etcdpy.server.base.proposals import Done, Result
+from etcdpy.server.requests.lease_lists import Listings, list_leases
 from etcdpy.state.auth import AuthOldRevision
 from etcdpy.state.lease import LeaseNotFound
 

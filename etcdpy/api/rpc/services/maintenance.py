@@ -24,15 +24,15 @@ from etcdpy.proto.rpc_pb2 import (
     SnapshotRequest,
     SnapshotResponse,
 )
-from etcdpy.server.errors import Stopped, UnknownMethod
+from etcdpy.server.base.errors import Stopped, UnknownMethod
 from etcdpy.server.snapshots.stream import SnapshotAborted
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.services.health import Health
-    from etcdpy.server.proposals import Result
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.proposals import Result
+    from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.server.snapshots import SnapshotReader
     from etcdpy.state.mvcc import HashKV, Store
 

@@ -29,7 +29,7 @@ from etcdpy.proto.wire.responses import (
     range_tail,
 )
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
-from etcdpy.server.errors import Stopped
+from etcdpy.server.base.errors import Stopped
 from etcdpy.state.mvcc import Compacted
 
 if TYPE_CHECKING:

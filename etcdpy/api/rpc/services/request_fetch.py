@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.server.errors import Stopped
+from etcdpy.server.base.errors import Stopped
 from etcdpy.state.mvcc.key_lookups import FIRST_ROWS_MAX
 from etcdpy.storage.backend import BackendClosed
 from etcdpy.storage.backend.budget import StepBudget

@@ -21,8 +21,8 @@ from etcdpy.api.v2.store import KEYS_ROOT, StoreFault, V2Action, V2Error, V2Even
 from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed
-from etcdpy.server.errors import NoSpace
-from etcdpy.server.proposals import Result, ignore_result
+from etcdpy.server.base.errors import NoSpace
+from etcdpy.server.base.proposals import Result, ignore_result
 from etcdpy.state.cluster.member import go_json
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.api.v2.store import V2Watcher
     from etcdpy.net.http1.messages import Handler, Request
     from etcdpy.proto.etcdserver_pb2 import Request as StoreRequest
-    from etcdpy.server.proposals import Done
+    from etcdpy.server.base.proposals import Done
 
 # A path that ends with a slash also matches all paths below it.
 PATHS = ("/v2/keys", "/v2/keys/", "/v2/members", "/v2/members/", "/v2/machines", "/v2/stats/")

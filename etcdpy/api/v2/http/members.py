@@ -10,7 +10,7 @@ from etcdpy.api.v2.http.observer import recorded_result
 from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.proposals import Result, ignore_result
+from etcdpy.server.base.proposals import Result, ignore_result
 from etcdpy.state.auth import UserEmpty
 from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import go_json
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.v2.http.observer import V2Observer
     from etcdpy.net.http1.messages import Request
-    from etcdpy.server.membership_changes import MemberChange
-    from etcdpy.server.proposals import Done
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.requests.membership_changes import MemberChange
 
 PREFIX = "/v2/members"
 MACHINES = "/v2/machines"

@@ -11,8 +11,8 @@ if TYPE_CHECKING:
 
     from etcdpy.net.http1.messages import Request as HttpRequest
     from etcdpy.proto.etcdserver_pb2 import Request
-    from etcdpy.server.membership_changes import MemberChange
-    from etcdpy.server.proposals import Done, Result
+    from etcdpy.server.base.proposals import Done, Result
+    from etcdpy.server.requests.membership_changes import MemberChange
 
 
 class V2Observer(Protocol):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store.events import MalformedEvent, parse_event
 from etcdpy.api.v2.store.node import Node
-from etcdpy.server.extension import CorruptExtension
+from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.state.cluster.member import go_json
 from etcdpy.storage.backend import Bucket
 

@@ -29,8 +29,8 @@ from etcdpy.commands.proxy.grpc.probes import (
 )
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.foundation.metrics.process import process_families
-from etcdpy.server.damage_guard import Guard
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.server.repair.damage_guard import Guard
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator

@@ -13,7 +13,7 @@ from etcdpy.operations.backup.comparison import Accounts, account_changes
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.newest_accounts import newest_accounts
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import BackendError, Bucket

@@ -31,7 +31,7 @@ from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.format import recorded_retention_s
 from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import replayed
-from etcdpy.server.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
+from etcdpy.server.report.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.state.cluster.bootstrap import new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage.backend import Bucket

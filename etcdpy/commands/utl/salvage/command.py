@@ -18,7 +18,7 @@ from etcdpy.commands.utl.salvage.rebuild import rebuilt
 from etcdpy.commands.utl.salvage.report import Result, write_json, write_text
 from etcdpy.commands.utl.snapshot import read_member_flags, write_member
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.state.auth import passwords
 from etcdpy.state.mvcc.records import main_of

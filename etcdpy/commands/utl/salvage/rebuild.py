@@ -30,8 +30,8 @@ from etcdpy.commands.utl.salvage.unnamed import restore_unnamed
 from etcdpy.commands.utl.salvage.v2 import rebuild_v2
 from etcdpy.operations.backup.applying import offline_state
 from etcdpy.operations.backup.bases import temporary_backend
-from etcdpy.server.backup_settings import SETTINGS_KEY
-from etcdpy.server.origin import ORIGIN_NAME
+from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.report.backup_settings import SETTINGS_KEY
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
 from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from pathlib import Path
     from sqlite3 import Connection
 
+    from etcdpy.server.core.state import State
     from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.server.state import State
     from etcdpy.storage.backend import Backend
 
 _SMALL: Final = tuple(bucket for bucket in DIGESTED if bucket not in (Bucket.ATTACHMENTS, Bucket.COUNTS))

@@ -24,7 +24,7 @@ from etcdpy.proto.wire.kv_requests import (
 )
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.old_requests import EXTENSION
-from etcdpy.server.errors import UnreadableEntry
+from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.state.auth.store import ROOT
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.salvage.log import Log
     from etcdpy.commands.utl.salvage.report import Report
     from etcdpy.proto.raft_pb2 import Entry as WireEntry
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
 
 _FLUSHED_KEYS: Final = 64

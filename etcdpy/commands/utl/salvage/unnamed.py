@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.salvage.keys import Keys
     from etcdpy.commands.utl.salvage.report import Report
-    from etcdpy.server.state import State
+    from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
 
 _FLUSHED_KEYS: Final = 64

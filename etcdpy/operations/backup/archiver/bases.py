@@ -14,7 +14,7 @@ from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.survey import End
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import BaseState
-from etcdpy.server.errors import ServerError
+from etcdpy.server.base.errors import ServerError
 from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.environment import BaseReader, Environment
     from etcdpy.operations.backup.archiver.survey import Survey
     from etcdpy.operations.backup.format import BaseManifest, Damage, Gap
-    from etcdpy.server.proposals import Result
+    from etcdpy.server.base.proposals import Result
 
 # Bytes read per step, and steps uploaded per background job.
 STEP_BYTES = 64 << 10

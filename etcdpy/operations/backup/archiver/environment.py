@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.background.publishing import Publishing
+    from etcdpy.server.base.platform import Platform, Worker
+    from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Platform, Worker
     from etcdpy.server.space.volumes import VolumeMonitor
 
 T = TypeVar("T")

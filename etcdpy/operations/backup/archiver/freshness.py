@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.backlog import Backlog
     from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
 
 # If the process is paused for longer than this, marks are approximate until the member has caught up.
 PAUSE_S = 1.0

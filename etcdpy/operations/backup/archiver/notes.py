@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.backup.format import Mark
-from etcdpy.server.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
+from etcdpy.server.report.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
     from etcdpy.operations.backup.format import Timeline
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
 
 _BASE_KEY = b"backup_base"
 _MARK_PREFIX, _MARKS_END = b"backup_mark/", b"backup_mark0"

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.router import Method
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import MemberLoop, Platform
+    from etcdpy.server.base.platform import MemberLoop, Platform
+    from etcdpy.server.core.member import Member
     from etcdpy.server.runtime import Runtime
 
 T = TypeVar("T")

@@ -9,7 +9,7 @@ from etcdpy.operations.backup.format import Period
 from etcdpy.server.runtime import NS_PER_S
 
 if TYPE_CHECKING:
-    from etcdpy.server.platform import Platform
+    from etcdpy.server.base.platform import Platform
 
 
 class WallClock:

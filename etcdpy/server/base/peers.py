@@ -10,10 +10,10 @@ if TYPE_CHECKING:
 
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.raft.messages import Message
-    from etcdpy.server.comparison_messages import Answer, Question
-    from etcdpy.server.damage import Health
-    from etcdpy.server.proposals import Done
-    from etcdpy.server.space_report import SpaceReport
+    from etcdpy.server.base.comparison_messages import Answer, Question
+    from etcdpy.server.base.damage import Health
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.base.space_report import SpaceReport
     from etcdpy.state.cluster.version import Version
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.server.errors import NotSupported
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.errors import NotSupported
+from etcdpy.server.base.proposals import Result
 from etcdpy.state.cluster.v2_format import dump_store
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
     from etcdpy.config.logs.logger import Logger
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
 
 # Emergency memory reserve. It is released when an allocation fails, to leave enough memory for closing the
 # connection and logging. `bytes` does not touch the pages, so the reserve only costs address space.

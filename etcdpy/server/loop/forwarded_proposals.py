@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
+from etcdpy.server.core.inbox import PROPOSAL_OVERHEAD_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable

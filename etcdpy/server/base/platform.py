@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from etcdpy.foundation.systems import BOOT_CLOCK
 from etcdpy.raft.config import MIB
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.extension import Extension
 from etcdpy.state.lease.lessor import CHECKPOINT_INTERVAL_S
 from etcdpy.storage import wal
 from etcdpy.storage.backend.volume import volume_of
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
     from pathlib import Path
 
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.state.auth import Tokens
     from etcdpy.storage.backend import Backend
     from etcdpy.storage.backend.metrics import BackendMetrics
@@ -71,7 +71,7 @@ class Platform:
         tokens: the implementation that `--auth-token` selects.
         worker: runs long jobs in threads. `login_worker` hashes passwords in `login_threads` threads.
         scheduler: runs long work in short steps on the event loop.
-        extension: the class for additional replicated data (see `server.extension`).
+        extension: the class for additional replicated data (see `server.base.extension`).
         volume_of: returns the size and free space of the file system that contains a directory.
     """
 

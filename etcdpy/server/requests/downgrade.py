@@ -13,19 +13,19 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.membership_pb2 import DowngradeInfoSetRequest
-from etcdpy.server.errors import (
+from etcdpy.server.base.errors import (
     ClusterVersionUnavailable,
     DowngradeInProcess,
     InvalidDowngradeTargetVersion,
     ServerError,
     WrongDowngradeVersionFormat,
 )
-from etcdpy.server.proposals import Result, on_success
+from etcdpy.server.base.proposals import Result, on_success
 from etcdpy.state.cluster.version import BadVersion, Version
 
 if TYPE_CHECKING:
-    from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Done
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.core.member import Member
     from etcdpy.state.cluster.membership import Membership
 
 

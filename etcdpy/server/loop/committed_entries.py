@@ -16,15 +16,15 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChangeType
-from etcdpy.server import member_log
-from etcdpy.server.account_log import ACCOUNT_KINDS, log_change, version_of
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.entry_fetches import EntryFetches
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
-from etcdpy.server.errors import Damaged, NoSpace, PermanentlyRemoved, UnreadableEntry
-from etcdpy.server.proposals import Result
-from etcdpy.server.scheduler import SLICE_S
+from etcdpy.server.base.errors import Damaged, NoSpace, PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.base.proposals import Result
+from etcdpy.server.base.scheduler import SLICE_S
+from etcdpy.server.core import member_log
+from etcdpy.server.core.account_log import ACCOUNT_KINDS, log_change, version_of
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
 from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Entry
     from etcdpy.server.agreement.trail import Trail
     from etcdpy.server.background.tasks import BackgroundTasks
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.state.auth import AuthInfo
     from etcdpy.storage.backend import BackendError
 

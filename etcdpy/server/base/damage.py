@@ -17,7 +17,7 @@ outvoted over a stall.
     HALTED_PULLING    refused         refused         the same
     HALTED_LAST_COPY  fail            fail            the same
 
-`server.damage_guard` turns the phase into answers for clients, and `server.repair` acts on it.
+`server.repair.damage_guard` turns the phase into answers for clients, and `server.repair` acts on it.
 """
 
 from __future__ import annotations

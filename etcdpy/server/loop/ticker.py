@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.foundation.periodic import Cancellable, PeriodicActions
-    from etcdpy.server.platform import MemberLoop
+    from etcdpy.server.base.platform import MemberLoop
 
 # How late a heartbeat may be before the follower's own timer fires, unless half an interval is less.
 GRACE_S_MAX: Final = 0.05

@@ -10,7 +10,7 @@ from collections import deque
 from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.server.errors import ServerError
+from etcdpy.server.base.errors import ServerError
 from etcdpy.state.auth import AuthError
 from etcdpy.storage.backend import READ_ERRORS
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from etcdpy.server.apply.steps import Steps
-    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.state.lease import Lease
 
     Listed = Callable[[Exception | None], None]

@@ -4,7 +4,7 @@ The cluster ID, the member IDs and the first log entries are all determined by t
 entry with data is unique, however, because its request ID contains a timestamp. The history ID is a digest of
 that entry, computed when it is committed. A member that does not apply this entry itself gets the ID from the
 sender of a snapshot. Members send the ID in a header (`peer.headers`), and reject each other if both have an
-ID and the IDs differ. Until a restored member has an ID, its origin protects it (`server.origin`).
+ID and the IDs differ. Until a restored member has an ID, its origin protects it (`server.core.origin`).
 
 The ID is stored in the WAL directory, so it is moved, copied and deleted along with the WAL. Any failure here
 leaves the member without an ID, never with a wrong one, because a wrong ID would isolate the member.
@@ -16,8 +16,8 @@ import hashlib
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import EntryType
-from etcdpy.server.origin import NO_ORIGIN, ORIGIN_NAME, UNKNOWN_LINEAGE, Lineage
-from etcdpy.server.stored_id import StoredId
+from etcdpy.server.core.origin import NO_ORIGIN, ORIGIN_NAME, UNKNOWN_LINEAGE, Lineage
+from etcdpy.server.core.stored_id import StoredId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable

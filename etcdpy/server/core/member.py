@@ -1,7 +1,7 @@
 """A cluster member: its Raft node, its replicated state, and the requests that are waiting for Raft.
 
 Requests arrive through `propose` and `confirm_read`, which queue them and wake the Raft loop
-(`server.raft_loop`). The loop passes them to Raft and applies the committed entries.
+(`server.loop.raft_loop`). The loop passes them to Raft and applies the committed entries.
 
 A member holds no references to the Raft loop, the background tasks or the peers.
 """
@@ -16,23 +16,23 @@ from mypy_extensions import mypyc_attr
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.messages import Role
-from etcdpy.server import member_log
-from etcdpy.server.account_log import FailureLog
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.requests import wrap_request
-from etcdpy.server.counters import MemberMetrics
-from etcdpy.server.damage import Cause
-from etcdpy.server.errors import (
+from etcdpy.server.base.damage import Cause
+from etcdpy.server.base.errors import (
     RequestTooLarge,
     Stopped,
     TimeoutLeaderTransfer,
     TooManyRequests,
     UnreadableEntry,
 )
-from etcdpy.server.inbox import Inbox
-from etcdpy.server.linearizable_reads import ReadQueue
-from etcdpy.server.proposals import PendingProposal, PendingProposals, RequestIds, Result, ignore_result
-from etcdpy.server.quorum_contact import QuorumContact
+from etcdpy.server.base.proposals import PendingProposal, PendingProposals, RequestIds, Result, ignore_result
+from etcdpy.server.core import member_log
+from etcdpy.server.core.account_log import FailureLog
+from etcdpy.server.core.counters import MemberMetrics
+from etcdpy.server.core.inbox import Inbox
+from etcdpy.server.core.linearizable_reads import ReadQueue
+from etcdpy.server.core.quorum_contact import QuorumContact
 from etcdpy.state.auth import NO_USER, AuthInfo
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend import BackendCorrupt, DamagedRecord
@@ -46,11 +46,11 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.raft.messages import ConfChange
     from etcdpy.raft.raw_node import RawNode
-    from etcdpy.server.history import History
-    from etcdpy.server.linearizable_reads import ReadDone
-    from etcdpy.server.platform import Platform
-    from etcdpy.server.proposals import Done
-    from etcdpy.server.state import State
+    from etcdpy.server.base.platform import Platform
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.core.history_id import History
+    from etcdpy.server.core.linearizable_reads import ReadDone
+    from etcdpy.server.core.state import State
 
 # Memory limit for proposals that Raft has not accepted yet. Above it, new proposals are rejected.
 WAITING_BYTES_MAX: Final = 128 << 20
@@ -180,8 +180,8 @@ class Member:
         """The time that a new leader adds to all leases, because the old leader may still renew them.
 
         A deposed leader running this release stops renewing within one election timeout
-        (`server.quorum_contact`). etcd and earlier etcdpy releases need two timeouts. In a normal (not early)
-        election, one timeout has already passed.
+        (`server.core.quorum_contact`). etcd and earlier etcdpy releases need two timeouts. In a normal (not
+        early) election, one timeout has already passed.
         """
         return (2 if self.node.is_elected_early else 1) * self.config.election_timeout_ms / 1000
 

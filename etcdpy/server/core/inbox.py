@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import ConfChange
     from etcdpy.raft.raw_node import RawNode
-    from etcdpy.server.proposals import PendingProposals
+    from etcdpy.server.base.proposals import PendingProposals
 
 # Memory overhead per queued proposal: the RPC, its callbacks and the `PendingProposal`.
 PROPOSAL_OVERHEAD_BYTES: Final = 1024
@@ -42,7 +42,7 @@ class Inbox:
 
     Attributes:
         pending: all proposals awaiting a result, whether or not Raft has accepted them.
-        terms: the terms in which Raft accepted proposals, oldest first (see `server.lost_proposals`).
+        terms: the terms in which Raft accepted proposals, oldest first (see `server.loop.lost_proposals`).
         requests: normal entries, which any leader may append.
         decisions: (term, data) pairs that may only be appended while this member is the leader of that term.
         changes: configuration changes, keyed by their encoded data.

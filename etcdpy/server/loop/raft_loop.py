@@ -14,26 +14,26 @@ from typing import TYPE_CHECKING, Final
 from mypy_extensions import mypyc_attr
 
 from etcdpy.raft.messages import MessageType, Role
-from etcdpy.server import member_log
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login
-from etcdpy.server.committed_entries import CommittedEntries
-from etcdpy.server.damage import Cause
-from etcdpy.server.errors import LeaderChanged
-from etcdpy.server.forwarded_proposals import ForwardedProposals
-from etcdpy.server.leader_monitor import LeaderMonitor
-from etcdpy.server.lost_proposals import LostProposals
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.damage import Cause
+from etcdpy.server.base.errors import LeaderChanged
+from etcdpy.server.base.proposals import Result
+from etcdpy.server.core import member_log
+from etcdpy.server.loop.committed_entries import CommittedEntries
+from etcdpy.server.loop.forwarded_proposals import ForwardedProposals
+from etcdpy.server.loop.leader_monitor import LeaderMonitor
+from etcdpy.server.loop.lost_proposals import LostProposals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.raft.messages import Message, Ready, Snapshot, SoftState
     from etcdpy.server.background.tasks import BackgroundTasks
+    from etcdpy.server.base.peers import Peers, Transport
+    from etcdpy.server.core.member import Member
+    from etcdpy.server.core.state import State
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Peers, Transport
-    from etcdpy.server.state import State
-    from etcdpy.server.ticker import Ticker
+    from etcdpy.server.loop.ticker import Ticker
 
 # Backpressure: new proposals wait while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000

@@ -6,8 +6,8 @@ from etcdpy.server.apply.alarms import Alarms
 from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
-from etcdpy.server.damage import Damage
-from etcdpy.server.extension import Extension
+from etcdpy.server.base.damage import Damage
+from etcdpy.server.base.extension import Extension
 from etcdpy.state.auth import AuthStore
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.lease import Lessor

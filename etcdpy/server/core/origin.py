@@ -4,9 +4,9 @@ A restored member has the IDs and the first log entries of the cluster from befo
 history ID until a request is committed. Raft would let the old leader append its log to the restored data.
 So a restore records an *origin*, a digest of the restored content (`commands.utl.content_digest`).
 
-An origin causes a refusal only while the restored member is *strict*, which `server.history` decides. Later
-it cannot be strict, because members of its own cluster may lack the origin: those that were imported from
-etcd, or that received their snapshot from etcd or an earlier release.
+An origin causes a refusal only while the restored member is *strict*, which `server.core.history_id` decides.
+Later it cannot be strict, because members of its own cluster may lack the origin: those that were imported
+from etcd, or that received their snapshot from etcd or an earlier release.
 """
 
 from __future__ import annotations

@@ -20,17 +20,17 @@ from typing import TYPE_CHECKING, Any, Protocol
 from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.text_input import BOM
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from etcdpy.server.caller_queue import CallerQueue
-from etcdpy.server.proposals import Result, on_success
+from etcdpy.server.base.proposals import Result, on_success
+from etcdpy.server.requests.caller_queue import CallerQueue
 from etcdpy.state.auth import AuthError, AuthFailed, passwords
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
     from etcdpy.proto import rpc_pb2 as pb
-    from etcdpy.server.member import Member
-    from etcdpy.server.platform import Worker
-    from etcdpy.server.proposals import Done
+    from etcdpy.server.base.platform import Worker
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.core.member import Member
 
 
 class Caller(Protocol):

@@ -1,4 +1,4 @@
-"""Decides what the clients of a member get whose database is not healthy (see `server.damage`).
+"""Decides what the clients of a member get whose database is not healthy (see `server.base.damage`).
 
     the member is    requests that need its data
     ---------------  --------------------------------------------------------------------------
@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.proto.wire.kv_requests import ranges_read
-from etcdpy.server.damage import Phase
-from etcdpy.server.errors import Damaged, DataLoss, FlushStalled, Outvoted, UnreadableResponse
+from etcdpy.server.base.damage import Phase
+from etcdpy.server.base.errors import Damaged, DataLoss, FlushStalled, Outvoted, UnreadableResponse
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from etcdpy.proto.wire.kv_requests import KeyRange, Operation
-    from etcdpy.server.member import Member
+    from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import Backend
 

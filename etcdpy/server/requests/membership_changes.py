@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from etcdpy.config.logs.logger import error_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfChange, ConfChangeType
-from etcdpy.server.errors import (
+from etcdpy.server.base.errors import (
     CallerCanceled,
     CallerDeadline,
     LearnerNotReady,
@@ -24,7 +24,7 @@ from etcdpy.server.errors import (
     Stopped,
     Unhealthy,
 )
-from etcdpy.server.proposals import Result
+from etcdpy.server.base.proposals import Result
 from etcdpy.state.cluster.bootstrap import new_member
 from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
@@ -33,9 +33,9 @@ from etcdpy.state.cluster.urls import BadUrl, parse_urls
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from etcdpy.server.member import Member
-    from etcdpy.server.peers import Connections
-    from etcdpy.server.proposals import Done
+    from etcdpy.server.base.peers import Connections
+    from etcdpy.server.base.proposals import Done
+    from etcdpy.server.core.member import Member
 
     MemberChange = (
         pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from etcdpy.server.errors import Timeout
+from etcdpy.server.base.errors import Timeout
 
 ReadDone = Callable[[Exception | None], None]
 
