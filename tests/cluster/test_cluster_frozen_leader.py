@@ -1,6 +1,6 @@
 """A leader that is frozen (SIGSTOP) and resumed does not revoke leases that have expired only in its view.
 
-`tests/server/test_frozen_leader.py` tests the same with renewals, on the simulated clock.
+`tests/server/requests/test_frozen_leader.py` tests the same with renewals, on the simulated clock.
 """
 
 from __future__ import annotations

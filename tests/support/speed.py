@@ -79,7 +79,12 @@ def spread_files(files: Collection[Path]) -> dict[Path, tuple[float, int]]:
 
     In the order of their names, all workers would wait at the same time, and later all would compute.
     """
-    computing = [path for name in COMPUTING for path in files if path.parent.name == name]
-    others = [path for path in files if path.parent.name not in COMPUTING]
+    computing = [path for name in COMPUTING for path in files if _part_of(path) == name]
+    others = [path for path in files if _part_of(path) not in COMPUTING]
     places = {path: (WAITING_SHARE * number / len(computing), 0) for number, path in enumerate(computing)}
     return places | {path: (number / len(others), 1) for number, path in enumerate(others)}
+
+
+def _part_of(path: Path) -> str:
+    """Return the name of a test file's directory. The folders of `tests/server` count as one."""
+    return "server" if path.parent.parent.name == "server" else path.parent.name

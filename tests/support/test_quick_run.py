@@ -33,4 +33,4 @@ def test_each_part_of_the_product_has_tests_in_it():
 def test_other_files_are_left_out_only_without_options(options, is_left_out):
     config = SimpleNamespace(getoption=options.get)
     assert not pytest_ignore_collect(TESTS / "raft" / "test_raft_node.py", config)
-    assert bool(pytest_ignore_collect(TESTS / "server" / "test_volumes.py", config)) is is_left_out
+    assert bool(pytest_ignore_collect(TESTS / "server" / "space" / "test_volumes.py", config)) is is_left_out

@@ -10,7 +10,7 @@ write. The fast path covers:
   branch.
 
 The decoders return None for all other requests, including malformed ones. Protobuf decodes those, and
-`kv_requests` converts them to the same types. `tests/server/test_fast_requests.py` compares both paths.
+`kv_requests` converts them to the same types. `tests/server/apply/test_fast_requests.py` compares both paths.
 
 The decoders accept only the canonical encoding (`rpc.grpc.request_decoding`), so accepted client bytes can be
 copied into the log unchanged. Common encoders produce that encoding: fields in ascending order, minimal

@@ -1,6 +1,6 @@
 """Applies a single-key delete or a `ShortTxn` in one step, without generators or response messages.
 
-The results must be the same as those of `server.apply.txn`. `tests/server/test_fast_requests.py` and
+The results must be the same as those of `server.apply.txn`. `tests/server/apply/test_fast_requests.py` and
 `test_fast_applying.py` compare them on generated requests.
 """
 

@@ -23,7 +23,7 @@ from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.machine import SimDatabases
 from etcdpy.testing.simulation.operators import HASHED_PASSWORD, PASSWORD
 from etcdpy.testing.simulation.reads import try_read
-from tests.server.test_volumes import MB, set_free
+from tests.server.space.test_volumes import MB, set_free
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:

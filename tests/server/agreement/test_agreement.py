@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -12,7 +11,6 @@ from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.agreement import comparison
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
-from etcdpy.server.agreement.trail import ENTRIES_MAX, Trail
 from etcdpy.server.base.comparison_messages import Answer
 from etcdpy.server.base.errors import Outvoted
 from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
@@ -22,7 +20,15 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation import divergence
 from etcdpy.testing.simulation.database import Database
-from tests.server.test_repair_cluster import Cluster, damage_record, halt, lag, obstacle, records, value
+from tests.server.repair.test_repair_cluster import (
+    Cluster,
+    damage_record,
+    halt,
+    lag,
+    obstacle,
+    records,
+    value,
+)
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
@@ -470,16 +476,3 @@ def test_an_idle_cluster_does_not_keep_asking_a_member_without_checksums():
         with patch.object(type(scene.wrong.peers.calls), "compare") as compare:
             scene.run_for(60)
     compare.assert_not_called()
-
-
-def test_a_trail_keeps_the_marks_of_the_latest_entries():
-    store = SimpleNamespace(revision=5, digest=0)
-    trail = Trail(1, 3, store)
-    assert [trail.mark(index) for index in (2, 3, 4)] == [None, (3, 5, 0), None]
-    for _ in range(ENTRIES_MAX + 10):
-        store.revision, store.digest = store.revision + 1, store.digest + 7
-        trail.add()
-    oldest = trail.applied - ENTRIES_MAX + 1
-    assert trail.mark(oldest - 1) is None
-    for index in (oldest, trail.applied):
-        assert trail.mark(index) == (index, index + 2, 7 * (index - 3))

@@ -16,7 +16,7 @@ from etcdpy.storage.backend import backend as backend_module
 from etcdpy.storage.backend.committer import write_batch
 from etcdpy.storage.backend.errors import VolumeFull
 from etcdpy.storage.wal import snapshot_files
-from tests.server.test_long_work import result_of
+from tests.server.background.test_long_work import result_of
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.patches
