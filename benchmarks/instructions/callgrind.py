@@ -37,15 +37,15 @@ from etcdpy.server.background.lease_expiry import LeaseExpiry
 LeaseExpiry.tick = lambda *_: None
 from etcdpy.server.agreement.comparison import Comparison
 Comparison._next_stored_span = lambda *_: None
-from etcdpy.server.background.tasks import BackgroundTasks
-def maybe_flush(tasks, now, own_rule=BackgroundTasks._maybe_flush):
-    own_rule(tasks, now)
-    state = tasks._member.state
+from etcdpy.server.background.raft_snapshots import RaftSnapshots
+def maybe_flush(snapshots, maybe_snapshot=RaftSnapshots.maybe_snapshot):
+    state = snapshots._member.state
     due = (state.store.revision - 1 + {UNFLUSHED_PUTS}) // {FLUSH_PUTS}
     if due > maybe_flush.done:
         maybe_flush.done = due
         state.backend.flush()
-BackgroundTasks._maybe_flush, maybe_flush.done = maybe_flush, 0
+    maybe_snapshot(snapshots)
+RaftSnapshots.maybe_snapshot, maybe_flush.done = maybe_flush, 0
 from etcdpy.commands.cli import main
 sys.exit(main())
 """

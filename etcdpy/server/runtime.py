@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.durations import duration_text
 from etcdpy.server.background.tasks import BackgroundTasks
 from etcdpy.server.base.errors import PermanentlyRemoved
 from etcdpy.server.base.extension import CorruptExtension
@@ -38,8 +37,6 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000
-# Work that blocks the event loop for longer than this is logged.
-BLOCKED_S = 0.1
 
 
 class Runtime:
@@ -117,19 +114,9 @@ class Runtime:
     def _tick(self, delay_s: float) -> bool:
         if self.member.is_stopped:
             return False
-        self._check_delay(delay_s)
+        self.raft_loop.check_delay(delay_s)
         self.raft_loop.tick()
         return True
-
-    def _check_delay(self, delay_s: float) -> None:
-        """Record how late a tick is. If the event loop was blocked, log which work blocked it."""
-        member = self.member
-        member.metrics.loop_delays_s.observe(delay_s if delay_s > 0 else 0.0)
-        work, took_s = member.scheduler.take_longest()
-        if delay_s > BLOCKED_S or took_s > BLOCKED_S:
-            if took_s < delay_s / 2:
-                work, took_s = "requests, or a pause of the process", delay_s
-            member.log.warn("event loop was blocked", work=work, took=duration_text(took_s))
 
     def _run_job(self, step: Callable[[], None]) -> None:
         """Run one step of a job. Skip it if the member has stopped, since the backend may be closed."""

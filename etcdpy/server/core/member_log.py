@@ -29,6 +29,10 @@ def leader_changed(log: Logger, soft_state: SoftState, term: int) -> None:
     log.info("leader changed", leader=f"{soft_state.leader:x}", term=term, role=soft_state.role.name)
 
 
+def loop_blocked(log: Logger, work: str, took_s: float) -> None:
+    log.warn("event loop was blocked", work=work, took=duration_text(took_s))
+
+
 def applied_slowly(log: Logger, took_s: float, expected_s: float, entries: int) -> None:
     log.warn(
         "apply request took too long",

@@ -52,6 +52,8 @@ OVERLOAD_BYTES_OF_FOLLOWER: Final = 128 << 20
 # A flush has stalled when it has held back writes for this many election timeouts. One is enough at the
 # higher limit.
 STALL_TIMEOUTS: Final = 3
+# Work that blocks the event loop for longer than this is logged.
+BLOCKED_S: Final = 0.1
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -169,6 +171,16 @@ class RaftLoop:
         if self._watches_flush or self.committed.queued_bytes or self._background.has_changes:
             self._check_flush()
         member.wakeup.wake()
+
+    def check_delay(self, delay_s: float) -> None:
+        """Record how late a tick is. If the event loop was blocked, log which work blocked it."""
+        member = self._member
+        member.metrics.loop_delays_s.observe(delay_s if delay_s > 0 else 0.0)
+        work, took_s = member.scheduler.take_longest()
+        if delay_s > BLOCKED_S or took_s > BLOCKED_S:
+            if took_s < delay_s / 2:
+                work, took_s = "requests, or a pause of the process", delay_s
+            member_log.loop_blocked(member.log, work, took_s)
 
     def _check_flush(self) -> None:
         """Decide whether new writes must wait for the running flush, and whether it has stalled."""
