@@ -71,8 +71,11 @@ class PeerTransport:
     def send(self, messages: Sequence[Message]) -> None:
         """Send a batch of messages, leaving out any that are redundant."""
         for member_id, batch in group_by_receiver(messages).items():
-            remote = self._remotes.get(member_id) or self._unconfigured.get(member_id)
-            if remote is not None and not self._local_member.is_removed(member_id):
+            remote = self._remotes.get(member_id)
+            # Applying a removal ends a configured member's connections, but not those of the others.
+            if remote is None and not self._local_member.is_removed(member_id):
+                remote = self._unconfigured.get(member_id)
+            if remote is not None:
                 remote.send(*batch)
 
     # Members.
