@@ -54,6 +54,7 @@ from etcdpy.server.base.platform import MemberLoop, Platform, ThreadWorker
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
+from etcdpy.server.process import heap
 from etcdpy.server.process.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.server.process.processors import processor_count
@@ -618,6 +619,8 @@ async def _run(
         raise
     crash_note.arm()
     faults.member = server.member
+    if server._listeners is not None:
+        server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
     if not server.failed.done():
         process.notify_init(log)
         if on_ready is not None:

@@ -47,6 +47,15 @@ def address_used_bytes() -> int:
     return int(pages[0].split()[0]) * os.sysconf("SC_PAGE_SIZE") if pages else 0
 
 
+def own_bytes() -> int:
+    """Return the resident memory of this process without mapped files, or 0 on a system without `/proc`."""
+    pages = _read_lines(Path("/proc/self/statm"))
+    if not pages:
+        return 0
+    _, resident, shared, *_ = map(int, pages[0].split())
+    return (resident - shared) * os.sysconf("SC_PAGE_SIZE")
+
+
 def save_address_space() -> None:
     """Under `ulimit -v`, make all threads share one malloc arena, as glibc reserves 64 MiB per arena."""
     if address_limit_bytes() is not None and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
