@@ -142,7 +142,7 @@ class Server:
         self.log = log
         self._loop = asyncio.get_running_loop()
         self._others = () if cluster is None else cluster.others
-        self._has_history = cluster is None
+        self._had_data = cluster is None
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
         loop = MemberLoop(self._loop)
         login_threads = min(processor_count(), LOGIN_THREADS_MAX)
@@ -244,9 +244,9 @@ class Server:
         if any(url.port == 0 for url in self.config.advertise_client_urls):
             self.config.advertise_client_urls = parse_urls(self._listeners.urls)
         await self._maybe_defragment()
-        if self._has_history and self.config.features["InitialCorruptCheck"]:
+        if self._had_data and self.config.features["InitialCorruptCheck"]:
             await self._check_data()
-        if self._has_history and self.config.force_new_cluster:
+        if self._had_data and self.config.force_new_cluster:
             await self._apply_log()
             if self.failed.done():
                 return

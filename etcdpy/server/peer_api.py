@@ -64,7 +64,7 @@ class PeerApi:
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
-        self.history = member.history
+        self.history_id = member.history_id
         # By member: True while a database is being sent for its repair, and False after that has failed.
         self._is_repairing: dict[int, bool] = {}
         # The peer URLs of the members whose records have none (see `repair.stand_in`).
@@ -106,7 +106,7 @@ class PeerApi:
         if message.context == REPAIR_CONTEXT:
             self._runtime.background.repair.receive(message.snapshot, message.from_)
         else:
-            self.history.offer(message.snapshot.index, lineage)
+            self.history_id.offer(message.snapshot.index, lineage)
             self.step(message)
 
     def not_stored(self, message: RaftMessage, error: Exception) -> None:
@@ -193,7 +193,7 @@ class PeerApi:
             and node.first_index == 1
             and node.last_index == len(member.state.membership)
         )
-        stage = Stage.FOUNDED if is_unused else Stage.HISTORY
+        stage = Stage.FOUNDED if is_unused else Stage.USED
         return FoundingReport(stage, self.cluster_id, self.member_id, member.config.client_urls).encode()
 
     def space_json(self) -> bytes:

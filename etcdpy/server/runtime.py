@@ -71,7 +71,7 @@ class Runtime:
         self.storage = parts.storage
         self._force_flag = parts.force_flag
         self.member = self.member_type(
-            config, parts.identity, parts.node, parts.state, parts.history, platform, log, on_failure
+            config, parts.identity, parts.node, parts.state, parts.history_id, platform, log, on_failure
         )
         platform.loop.attach(self.member.run)
         platform.scheduler.guard = self._run_job
@@ -159,7 +159,7 @@ class Runtime:
             raise
         assert backend.consistent_index == snapshot.index, f"{backend.consistent_index} in {snapshot.index}"
         databases.clean(snapshot.index)
-        member.history.snapshot_installed(snapshot.index)
+        member.history_id.snapshot_installed(snapshot.index)
         member.log.info(
             "applied snapshot", **{"snapshot-index": snapshot.index, "revision": state.store.revision}
         )

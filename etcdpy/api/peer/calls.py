@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
+from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 from etcdpy.server.base.comparison_messages import COMPARE_PATH, Answer
 from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH, Health
@@ -59,7 +59,7 @@ class PeerCalls(LeaderRequests):
 
     @property
     def _headers(self) -> dict[str, str]:
-        return identity_headers(self._member.cluster_id, self._member.history.lineage)
+        return identity_headers(self._member.cluster_id, self._member.history_id.lineage)
 
     # Implements `LeaderLink`.
 
@@ -267,7 +267,7 @@ async def try_urls(
     for url in sorted(urls, key=client.has_failed):
         try:
             answer = await ask(url)
-            if answer.status == 412 and answer.text == HISTORY_MISMATCH:
+            if answer.status == 412 and answer.text == HISTORY_ID_MISMATCH:
                 continue
             parsed = parse(answer.status, answer.body)
         except (OSError, ValueError, DecodeError, MalformedMember):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.errors import Refused
 from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
-from etcdpy.server.core.history_id import NO_HISTORY
+from etcdpy.server.core.history_id import NO_HISTORY_ID
 from etcdpy.server.core.origin import UNKNOWN_LINEAGE, Lineage
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ HISTORY_ID = "x-etcdpy-history-id"
 # Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
 ORIGIN = "x-etcdpy-origin"
 STRICT = ";strict"
-HISTORY_MISMATCH = "history ID mismatch"
+HISTORY_ID_MISMATCH = "history ID mismatch"
 
 # The version that etcd assumes if the header is missing. It is too old, so such a peer is refused.
 _VERSION_DEFAULT = "2.0.0"
@@ -88,7 +88,7 @@ def lineage_of(headers: Mapping[str, str], cluster_id: int) -> Lineage:
     if parse_id(headers.get(CLUSTER_ID, "")) != cluster_id:
         return UNKNOWN_LINEAGE
     origin, strict, _ = headers.get(ORIGIN, "").partition(STRICT)
-    return Lineage(parse_id(headers.get(HISTORY_ID, "")) or NO_HISTORY, parse_id(origin), bool(strict))
+    return Lineage(parse_id(headers.get(HISTORY_ID, "")) or NO_HISTORY_ID, parse_id(origin), bool(strict))
 
 
 def parse_id(text: str) -> int | None:

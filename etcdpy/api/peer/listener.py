@@ -17,7 +17,7 @@ from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
 from etcdpy.api.peer.headers import (
     CLUSTER_ID,
-    HISTORY_MISMATCH,
+    HISTORY_ID_MISMATCH,
     PEER_URLS,
     RAFT_TO,
     RECORDS_PAGE,
@@ -119,7 +119,7 @@ class PeerListener:
         if request.method != method:
             return method_not_allowed(method)
         try:
-            self._check_history(request)
+            self._check_history_id(request)
             return await handler(request)
         except Refused as refused:
             headers = self._cluster_header()
@@ -127,9 +127,9 @@ class PeerListener:
                 return Response(refused.status, refused.text, f"{JSON}; charset=utf-8", headers)
             return error_response(refused.status, refused.text, headers)
 
-    def _check_history(self, request: Request) -> None:
-        if self._local_member.history.refuses(self._lineage_of(request)):
-            raise Refused(412, HISTORY_MISMATCH)
+    def _check_history_id(self, request: Request) -> None:
+        if self._local_member.history_id.refuses(self._lineage_of(request)):
+            raise Refused(412, HISTORY_ID_MISMATCH)
 
     def _lineage_of(self, request: Request) -> Lineage:
         return lineage_of(request.headers, self._local_member.cluster_id)
@@ -139,7 +139,7 @@ class PeerListener:
     async def _pipeline(self, request: Request) -> Response | None:
         self._check_sender(request)
         body = await request.body.read(PIPELINE_BYTES_MAX)
-        self._check_history(request)  # our history id may have been set while reading the body
+        self._check_history_id(request)  # our history id may have been set while reading the body
         try:
             message = raft_codec.decode_message(body)
         except MalformedMessage as error:
@@ -173,7 +173,7 @@ class PeerListener:
         await request.start_response({**self._cluster_header(), SERVER_VERSION: ETCD_VERSION})
         writer = remote.attach(kind, request.take_transport())
         request.on_half_close = writer.abort  # the peer has stopped reading
-        remote.check_history(self._lineage_of(request))
+        remote.check_history_id(self._lineage_of(request))
         try:
             await writer.closed
         finally:
@@ -317,7 +317,7 @@ class PeerListener:
         return response
 
     def _cluster_header(self) -> dict[str, str]:
-        return identity_headers(self._local_member.cluster_id, self._local_member.history.lineage)
+        return identity_headers(self._local_member.cluster_id, self._local_member.history_id.lineage)
 
 
 async def _response_of(

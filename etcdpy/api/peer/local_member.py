@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
-from etcdpy.api.peer.headers import HISTORY_MISMATCH
+from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH
 from etcdpy.api.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.server.agreement.copies import Recipient
 from etcdpy.server.base.damage import REPAIR_CONTEXT
@@ -171,6 +171,6 @@ class LocalMemberAdapter(LocalMember):
         size = await self._uploads.store(message.from_, snapshot, database, records_page)
         member.metrics.received_databases_s.observe(member.clock() - started)
         member.log.info("received and saved database snapshot", **fields, bytes=size)
-        if self.history.refuses(lineage):
-            raise Refused(412, HISTORY_MISMATCH)
+        if self.history_id.refuses(lineage):
+            raise Refused(412, HISTORY_ID_MISMATCH)
         self.received_snapshot(message, lineage)

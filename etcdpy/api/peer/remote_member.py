@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
 from etcdpy.api.peer.headers import (
-    HISTORY_MISMATCH,
+    HISTORY_ID_MISMATCH,
     OLDEST_STREAM_VERSION,
     RAFT_TO,
     RECORDS_PAGE,
@@ -303,7 +303,7 @@ class RemoteMember:
         self._next_url(url)
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
-        """Return the data callback for a new stream, or None if the peer is too old or in another history."""
+        """Return the data callback for a new stream, or None if the peer is too old or is refused."""
         version = major_minor(headers.get(SERVER_VERSION, "2.0.0"))
         if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
             return None
@@ -319,27 +319,27 @@ class RemoteMember:
     # The history id and the origin.
 
     def _check_response(self, headers: Mapping[str, str]) -> bool:
-        return self.check_history(lineage_of(headers, self._local_member.cluster_id))
+        return self.check_history_id(lineage_of(headers, self._local_member.cluster_id))
 
-    def check_history(self, lineage: Lineage) -> bool:
+    def check_history_id(self, lineage: Lineage) -> bool:
         """Record the peer's lineage. If it conflicts with ours, close all streams and return False."""
-        history = self._local_member.history
+        history_id = self._local_member.history_id
         self._lineage = lineage
         if self._reader_tasks:  # report only members that are in our configuration
-            history.report_peer(self.member_id, lineage)
-        if not history.refuses(lineage):
+            history_id.report_peer(self.member_id, lineage)
+        if not history_id.refuses(lineage):
             return True
         for writer in self._writers.values():
             writer.abort()
         if self._readers:
             self._readers.clear()
             self._start_readers()
-        self._deactivate(HISTORY_MISMATCH)
+        self._deactivate(HISTORY_ID_MISMATCH)
         return False
 
-    def recheck_history(self) -> None:
+    def recheck_history_id(self) -> None:
         """Recheck the peer's lineage now that ours has changed. Also probe, in case it is out of date."""
-        if self.check_history(self._lineage) and self.active_since is not None:
+        if self.check_history_id(self._lineage) and self.active_since is not None:
             self._spawn(self._prober.probe())
 
     # URLs and state of the connection.
@@ -406,7 +406,7 @@ class RemoteMember:
         """Close the streams and cancel all tasks."""
         self._reader_tasks = []
         self._readers.clear()
-        self._local_member.history.report_peer(self.member_id, UNKNOWN_LINEAGE)
+        self._local_member.history_id.report_peer(self.member_id, UNKNOWN_LINEAGE)
         for kind in list(self._writers):
             self.detach(kind)
         tasks = list(self._tasks)

@@ -58,15 +58,15 @@ class PeerTransport:
         self.on_check: Callable[[float], None] | None = None
         self.periodic = PeriodicActions(self._loop)
         self.periodic.every(LINK_CHECK_S, self._check_links)
-        local_member.history.on_learned = self._announce_history
-        self._announce_history()
+        local_member.history_id.on_learned = self._announce_history_id
+        self._announce_history_id()
 
-    def _announce_history(self) -> None:
+    def _announce_history_id(self) -> None:
         """Add our lineage to the headers that we send to all peers, and recheck the open streams."""
         local = self._local_member
-        self._headers.update(identity_headers(local.cluster_id, local.history.lineage))
+        self._headers.update(identity_headers(local.cluster_id, local.history_id.lineage))
         for remote in self._remotes.values():
-            remote.recheck_history()
+            remote.recheck_history_id()
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send a batch of messages, leaving out any that are redundant."""

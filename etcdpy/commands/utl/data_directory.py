@@ -108,7 +108,7 @@ def finish_log(
 
 
 def record_origin(layout: Layout) -> None:
-    """Mark a finished database and log as the beginning of a new history. See `server.core.origin`.
+    """Mark a finished database and log as the beginning of a new cluster. See `server.core.origin`.
 
     Raises:
         CommandError: the database cannot be written.

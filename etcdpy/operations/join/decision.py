@@ -226,7 +226,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
         return f"no answer from {_names(silent)}"
     for member in cluster.others:
         report = seen.reports[member.id]
-        if report.stage is Stage.HISTORY:
+        if report.stage is Stage.USED:
             return f"{_names([member])} belongs to an earlier cluster"
         if (report.cluster_id, report.member_id) != (cluster.id, member.id):
             return f"{_names([member])} has another --name, --initial-cluster or --initial-cluster-token"

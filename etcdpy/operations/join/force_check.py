@@ -11,7 +11,7 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.api.peer.headers import HISTORY_MISMATCH, identity_headers
+from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.port import peer_client
 from etcdpy.operations.join.waiting_port import WaitingPort
@@ -51,7 +51,7 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
     )
     ids = stored.identity
     port = WaitingPort(
-        FoundingReport(Stage.HISTORY, ids.cluster_id, ids.member_id, config.client_urls), log, tls
+        FoundingReport(Stage.USED, ids.cluster_id, ids.member_id, config.client_urls), log, tls
     )
     client = peer_client(config, tls)
     async with port.serving(config):
@@ -108,10 +108,10 @@ async def _has_data(client: HttpClient, stored: StoredCluster, voter: MemberReco
             continue
         if answer.status == 401:
             return True
-        if answer.status == 412 and answer.text == HISTORY_MISMATCH:
+        if answer.status == 412 and answer.text == HISTORY_ID_MISMATCH:
             return False
         report = FoundingReport.from_response(answer.status, answer.body)
-        if report.stage is not Stage.HISTORY:
+        if report.stage is not Stage.USED:
             return False
         if report.cluster_id:
             return report.cluster_id == cluster_id

@@ -127,7 +127,7 @@ class Survey:
 
     async def _ask_peer(self, urls: Urls) -> _Answer:
         report = await self._fetch_report(urls)
-        if report is None or report.stage is not Stage.HISTORY:
+        if report is None or report.stage is not Stage.USED:
             return _Answer(report)
         is_healthy = await try_urls(
             self._http,

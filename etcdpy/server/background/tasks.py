@@ -160,7 +160,7 @@ class BackgroundTasks:
         self._written_bytes, self._applied_index = self._log_metrics.written_bytes, member.applied_index
         self.has_changes = True
         self.repair.tick(now)
-        member.history.tick(now)
+        member.history_id.tick(now)
         if not member.state.damage.applies_entries:
             return
         self.publishing.maybe_publish()

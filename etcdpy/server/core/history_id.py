@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Entry
     from etcdpy.storage import wal
 
-HISTORY_NAME = "history"
-NO_HISTORY = 0
+HISTORY_ID_NAME = "history"
+NO_HISTORY_ID = 0
 # Interval for retrying a failed write of the ID and for logging conflicts again.
 REPEAT_S = 10.0
 
@@ -50,7 +50,7 @@ RESTORED_THERE = (
 )
 
 
-class History:
+class HistoryId:
     """A member's history ID and origin, and the peers that it refuses because of them.
 
     Args:
@@ -58,12 +58,12 @@ class History:
 
     Attributes:
         is_deriving: whether the member has yet to apply the first normal entry with data.
-        foreign: the history IDs of the rejected peers, by member ID. `NO_HISTORY` for a peer that has none.
+        foreign: the history IDs of the rejected peers, by member ID. A peer without one has `NO_HISTORY_ID`.
         on_learned: called when `lineage` changes.
     """
 
     def __init__(self, files: wal.Files, wal_dir: Path, log: Logger, snapshot_index: int) -> None:
-        self._id = StoredId(files, wal_dir / HISTORY_NAME, "history id", log, snapshot_index)
+        self._id = StoredId(files, wal_dir / HISTORY_ID_NAME, "history id", log, snapshot_index)
         self._origin = StoredId(files, wal_dir / ORIGIN_NAME, "origin", log, snapshot_index)
         self._log = log
         self.is_deriving = False
@@ -77,8 +77,8 @@ class History:
         self._repeat_at = 0.0
 
     @property
-    def id(self) -> int:
-        """The history ID, or `NO_HISTORY` while it is unknown."""
+    def value(self) -> int:
+        """The history ID, or `NO_HISTORY_ID` while it is unknown."""
         return self._id.value
 
     @property
@@ -86,15 +86,15 @@ class History:
         """What this member reports to its peers."""
         origin = self._origin.value
         is_strict = self._is_newly_restored or bool(self._predecessors)
-        return Lineage(self.id, None if self._is_unused and not origin else origin, is_strict)
+        return Lineage(self.value, None if self._is_unused and not origin else origin, is_strict)
 
     @property
     def _is_unused(self) -> bool:
-        return self.is_deriving and not self.id and not self._has_request
+        return self.is_deriving and not self.value and not self._has_request
 
     @property
     def _is_newly_restored(self) -> bool:
-        return self._has_own_origin and self.is_deriving and not self.id
+        return self._has_own_origin and self.is_deriving and not self.value
 
     # Startup. A directory that is copied over an older one keeps the older one's files.
 
@@ -102,7 +102,7 @@ class History:
         """Discard the stored ID unless it matches `log`. The log must start at the bootstrap or restore."""
         first = next(filter(is_request, log), None)
         self._has_request = first is not None
-        if first is None or _digest(first) != self.id:
+        if first is None or _digest(first) != self.value:
             self._id.discard()
 
     def verify_origin(self, restored_voters: int, of_database: int | None) -> None:
@@ -153,7 +153,7 @@ class History:
     # Peers.
 
     def refuses(self, peer: Lineage) -> bool:
-        """Return whether a peer belongs to another history."""
+        """Return whether a peer has a conflicting history ID or origin."""
         return self.lineage.conflicts_with(peer)
 
     def report_peer(self, member_id: int, peer: Lineage) -> None:
@@ -188,7 +188,7 @@ class History:
                 self._predecessors = {one for one, history_id in self.foreign.items() if not history_id}
 
     def is_refused(self, voters: Collection[int]) -> bool:
-        """Return whether so many voters have a different history that the rest cannot form a quorum."""
+        """Return whether so many voters are refused that the rest cannot form a quorum."""
         return bool(self.foreign) and 2 * len(self.foreign.keys() & voters) >= len(voters)
 
     def tick(self, now: float) -> None:

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from etcdpy.raft.raw_node import RawNode
     from etcdpy.server.base.platform import Platform
     from etcdpy.server.base.proposals import Done
-    from etcdpy.server.core.history_id import History
+    from etcdpy.server.core.history_id import HistoryId
     from etcdpy.server.core.linearizable_reads import ReadDone
     from etcdpy.server.core.state import State
 
@@ -108,7 +108,7 @@ class Member:
         identity: Identity,
         node: RawNode,
         state: State,
-        history: History,
+        history_id: HistoryId,
         platform: Platform,
         log: Logger,
         on_failure: Callable[[Exception], None],
@@ -118,7 +118,7 @@ class Member:
         self.cluster_id = identity.cluster_id
         self.node = node
         self.state = state
-        self.history = history
+        self.history_id = history_id
         self.clock = platform.clock
         self.scheduler = platform.scheduler
         self.log = log

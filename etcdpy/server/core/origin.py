@@ -1,4 +1,4 @@
-"""The origin of restored data, and the rule by which two members decide whether they share a history.
+"""The origin of restored data, and the rule by which two members decide whether to refuse each other.
 
 A restored member has the IDs and the first log entries of the cluster from before the restore. It has no
 history ID until a request is committed. Raft would let the old leader append its log to the restored data.

@@ -84,7 +84,7 @@ class CommittedEntries:
         self._budget = StepBudget()  # of the current step
         self.queued_bytes = 0
         self.awaits_flush = False
-        self._may_derive_history = True  # cached, so that later batches skip a lookup in uncompiled code
+        self._may_derive_history_id = True  # cached, so that later batches skip a lookup in uncompiled code
         # The backend already contains the entries up to this index. Replaying them after a restart only
         # advances the applied index.
         self._covered_index = member.state.backend.consistent_index
@@ -92,11 +92,11 @@ class CommittedEntries:
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Queue committed entries and apply as many as the row budget allows."""
-        if self._may_derive_history:
-            history = self._member.history
-            if history.is_deriving:
-                history.derive(entries)
-            self._may_derive_history = history.is_deriving
+        if self._may_derive_history_id:
+            history_id = self._member.history_id
+            if history_id.is_deriving:
+                history_id.derive(entries)
+            self._may_derive_history_id = history_id.is_deriving
         self.waiting.extend(entries)
         for entry in entries:
             self.queued_bytes += len(entry.data)

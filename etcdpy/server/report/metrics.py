@@ -83,7 +83,7 @@ def _identity(member: Member, force_flag: ForceFlag) -> Iterator[Family]:
     yield _flags(member.config, force_flag)
     yield single("etcdpy_container_network", int(has_container_network()))
     yield _known_peers(member)
-    yield from _history(member)
+    yield from _history_id(member)
     features = family("etcd_server_feature_enabled")
     for name, on in member.config.features.items():
         features.add(int(on), labels(name=name, stage=GATES[name].stage.value))
@@ -112,11 +112,12 @@ def _flags(config: Config, force_flag: ForceFlag) -> Family:
     )
 
 
-def _history(member: Member) -> Iterator[Family]:
-    history = member.history
-    if history.id:
-        yield _labelled("etcdpy_history_info", history_id=f"{history.id:x}")
-    yield _by_label("etcdpy_history_mismatch", "Remote", {f"{one:x}": 1 for one in sorted(history.foreign)})
+def _history_id(member: Member) -> Iterator[Family]:
+    history_id = member.history_id
+    if history_id.value:
+        yield _labelled("etcdpy_history_info", history_id=f"{history_id.value:x}")
+    refused = {f"{one:x}": 1 for one in sorted(history_id.foreign)}
+    yield _by_label("etcdpy_history_mismatch", "Remote", refused)
 
 
 def _known_peers(member: Member) -> Family:

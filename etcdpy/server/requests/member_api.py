@@ -123,8 +123,10 @@ class MemberApi:
 
     @property
     def refusal(self) -> str:
-        history = self._member.history
-        return REFUSED if history.foreign and history.is_refused(self._member.node.conf_state.voters) else ""
+        history_id = self._member.history_id
+        if history_id.foreign and history_id.is_refused(self._member.node.conf_state.voters):
+            return REFUSED
+        return ""
 
     @property
     def is_capable(self) -> bool:

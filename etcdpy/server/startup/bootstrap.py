@@ -31,7 +31,7 @@ from etcdpy.server.base.damage import Damage
 from etcdpy.server.base.errors import Outvoted
 from etcdpy.server.base.platform import DEFAULT_LIMITS
 from etcdpy.server.core import member_log
-from etcdpy.server.core.history_id import HISTORY_NAME, History, is_request
+from etcdpy.server.core.history_id import HISTORY_ID_NAME, HistoryId, is_request
 from etcdpy.server.core.member import Identity
 from etcdpy.server.core.origin import ORIGIN_NAME, RESTORED_KEY
 from etcdpy.server.core.state import State
@@ -118,7 +118,7 @@ class MemberParts:
     node: RawNode
     state: State
     storage: RaftStorage
-    history: History
+    history_id: HistoryId
     force_flag: ForceFlag
 
 
@@ -280,9 +280,9 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     storage = RaftStorage(
         wal_log, snapshot_files, snapshots_max=config.max_snapshots, first_snapshot_index=snapshot_index
     )
-    history = _open_history(where, files, log, snapshot, recovered, backend)
+    history_id = _open_history_id(where, files, log, snapshot, recovered, backend)
     force_flag = ForceFlag(config, files, where.wal_dir, log)
-    return MemberParts(identity, node, state, storage, history, force_flag)
+    return MemberParts(identity, node, state, storage, history_id, force_flag)
 
 
 def _open_state(config: Config, platform: Platform, identity: Identity, snapshot_index: int) -> State:
@@ -336,7 +336,7 @@ def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Datab
     identity = _identity(recovered.metadata)
     backend = _open_backend_at(databases, snapshot_index)
     try:
-        history = _open_history(where, files, log, snapshot, recovered, backend)
+        history_id = _open_history_id(where, files, log, snapshot, recovered, backend)
         voters = other_voters(
             identity.member_id,
             Membership(backend, learners_max=config.max_learners),
@@ -346,38 +346,38 @@ def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Datab
         )
     finally:
         backend.abandon()
-    return StoredCluster(identity, history.id, voters)
+    return StoredCluster(identity, history_id.value, voters)
 
 
-def _open_history(
+def _open_history_id(
     where: Layout,
     files: wal.Files,
     log: Logger,
     snapshot: WireSnapshot | None,
     recovered: wal.Recovered,
     backend: Backend,
-) -> History:
+) -> HistoryId:
     """Load the history ID and the origin. The ID is derived later if provably no request has been applied."""
     index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
-    history = History(files, where.wal_dir, log, index)
+    history_id = HistoryId(files, where.wal_dir, log, index)
     # The bootstrap term has no leader, so a snapshot in that term can only come from a restore.
     if term > BOOTSTRAP_TERM:
-        return history
+        return history_id
 
     def entries() -> Iterator[Entry]:
         return (raft_codec.decode_entries([encoded])[0] for encoded in recovered.encoded)
 
-    history.verify(entries())
+    history_id.verify(entries())
     restored_voters = 0 if snapshot is None else len(snapshot.metadata.conf_state.voters)
-    history.verify_origin(restored_voters, _origin_of(backend))
+    history_id.verify_origin(restored_voters, _origin_of(backend))
     for entry in entries():
         if entry.index > backend.consistent_index or is_request(entry):
             break
         index, term = entry.index, entry.term
     # If these differ, the database has applied either a request or entries that are missing from the WAL. The
     # missing entries may have been requests.
-    history.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
-    return history
+    history_id.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
+    return history_id
 
 
 def _origin_of(backend: Backend) -> int | None:
@@ -535,7 +535,7 @@ def _create_wal(
     cluster ID but no member list. That list may have come from DNS or a discovery service.
     """
     # These files are left over if only the segments of an old WAL were deleted.
-    for name in (HISTORY_NAME, ORIGIN_NAME, FORCED_NAME):
+    for name in (HISTORY_ID_NAME, ORIGIN_NAME, FORCED_NAME):
         wal.remove_file(files, where.wal_dir / name)
     metadata = Metadata(NodeID=cluster.local.id, ClusterID=cluster.id).SerializeToString()
     entries = first_entries(cluster) if is_founder else []
@@ -598,7 +598,7 @@ def _open_log(
 def restored_snapshot(recovered: wal.Recovered) -> WireSnapshot | None:
     """Rebuild a restore's snapshot from a log that was read from its beginning. None if it has no restore.
 
-    The entries before that snapshot only add the members. They must not pass for the whole history, or this
+    The entries before that snapshot only add the members. They must not pass for the whole log, or this
     member and those that it sends them to would lack the restored data.
     """
     record, state = recovered.next_snapshot, recovered.hard_state

@@ -21,8 +21,8 @@ class Stage(StrEnum):
     """The member has no data and is waiting to bootstrap or join a cluster."""
     FOUNDED = "founded"
     """The member's log has only the initial membership. It has not voted or stored a leader's entries."""
-    HISTORY = "history"
-    """The member has, or may have, data beyond the initial membership."""
+    USED = "history"
+    """The member has, or may have, data beyond the initial membership. Earlier releases expect this value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class FoundingReport:
 
     @classmethod
     def from_response(cls, status: int, body: bytes) -> FoundingReport:
-        """Parse a report from a response. Treat any invalid response as `Stage.HISTORY`."""
+        """Parse a report from a response. Treat any invalid response as `Stage.USED`."""
         try:
             fields = load_object(body if status == 200 else b"")
             return cls(
@@ -60,4 +60,4 @@ class FoundingReport:
                 fields.get("was_called") is True,
             )
         except (KeyError, ValueError):
-            return cls(Stage.HISTORY)
+            return cls(Stage.USED)

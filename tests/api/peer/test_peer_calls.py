@@ -44,7 +44,7 @@ def test_request_to_a_frozen_leader_is_sent_again_to_the_new_leader() -> None:
             members = {id_: SimpleNamespace(id=id_, peer_urls=urls[id_]) for id_ in urls}
             member: Any = SimpleNamespace(
                 cluster_id=1,
-                history=SimpleNamespace(lineage=Lineage()),
+                history_id=SimpleNamespace(lineage=Lineage()),
                 leader_id=FROZEN,
                 clock=time.monotonic,
                 request_timeout_s=3600.0,

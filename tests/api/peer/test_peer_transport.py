@@ -30,7 +30,7 @@ from etcdpy.net.http1.listening import close_listeners
 from etcdpy.net.http1.messages import Body
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
-from etcdpy.server.core.history_id import History
+from etcdpy.server.core.history_id import HistoryId
 from etcdpy.server.core.origin import Lineage
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.api.rpc.listening import LogRecorder
@@ -69,7 +69,7 @@ class FakeMember:
         self.cluster_id = CLUSTER
         disk = SimDisk()
         disk.make_directory(Path("/wal"))
-        self.history = History(disk, Path("/wal"), Logger.silent(), 0)
+        self.history_id = HistoryId(disk, Path("/wal"), Logger.silent(), 0)
         self.received: asyncio.Queue[Message] = asyncio.Queue()
         self.unreachable: asyncio.Queue[int] = asyncio.Queue()
         self.snapshots: asyncio.Queue[tuple[int, bool]] = asyncio.Queue()

@@ -69,7 +69,7 @@ CASES = {
     "all founders are empty": (founders(EMPTY_2, EMPTY_3), Found, ""),
     "one has founded already": (founders(report(Stage.FOUNDED, 2), EMPTY_3, dials=dials(2)), Found, ""),
     "a founder is silent": (founders(EMPTY_2, None), Wait, "no answer from m3 (http://m3:2380)"),
-    "a survivor": (founders(EMPTY_2, report(Stage.HISTORY, 3)), Wait, "m3:2380) belongs to an earlier"),
+    "a survivor": (founders(EMPTY_2, report(Stage.USED, 3)), Wait, "m3:2380) belongs to an earlier"),
     "another token": (founders(EMPTY_2, report(Stage.EMPTY, 3, 7)), Wait, "--initial-cluster-token"),
     "two URLs of one process": (founders(EMPTY_2, EMPTY_2), Wait, "has another --name"),
     "our URL is taken": (founders(EMPTY_2, EMPTY_3, occupied_url="u"), Wait, "answers at u"),
@@ -298,4 +298,4 @@ def test_every_state_of_a_cluster_of_up_to_five_voters():
     ("status", "body"), [(404, b"404 page not found"), (200, b"[]"), (200, b'{"stage":"empty"}'), (503, b"")]
 )
 def test_unknown_response_counts_as_a_history(status, body):
-    assert FoundingReport.from_response(status, body).stage is Stage.HISTORY
+    assert FoundingReport.from_response(status, body).stage is Stage.USED

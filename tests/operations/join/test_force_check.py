@@ -29,10 +29,10 @@ def report(stage, cluster_id=CLUSTER):
 @pytest.mark.parametrize(
     ("answer", "members_of", "is_found"),
     [
-        pytest.param(report(Stage.HISTORY), None, True, id="has data"),
+        pytest.param(report(Stage.USED), None, True, id="has data"),
         pytest.param(report(Stage.EMPTY), None, False, id="waits to join"),
         pytest.param(report(Stage.FOUNDED), None, False, id="bootstrapped again"),
-        pytest.param(report(Stage.HISTORY, 7), None, False, id="another cluster"),
+        pytest.param(report(Stage.USED, 7), None, False, id="another cluster"),
         pytest.param((412, b"history ID mismatch\n"), None, False, id="another history"),
         pytest.param((404, b""), CLUSTER, True, id="etcd"),
         pytest.param((404, b""), 7, False, id="etcd of another cluster"),

@@ -9,9 +9,9 @@ import pytest
 from etcdpy.config.logs.logger import Logger
 from etcdpy.raft.codec import encode_entry
 from etcdpy.raft.messages import Entry, EntryType
-from etcdpy.server.core.history_id import HISTORY_NAME, NO_HISTORY, REPEAT_S, History
+from etcdpy.server.core.history_id import HISTORY_ID_NAME, NO_HISTORY_ID, REPEAT_S, HistoryId
 from etcdpy.server.core.origin import Lineage
-from etcdpy.server.startup.bootstrap import Layout, _open_history
+from etcdpy.server.startup.bootstrap import Layout, _open_history_id
 from etcdpy.testing.simulation.disk import SimDisk
 
 WAL = Path("/wal")
@@ -28,13 +28,13 @@ def disk():
 
 
 def start(disk, snapshot_index=0):
-    history = History(disk, WAL, Logger.silent(), snapshot_index)
-    history.is_deriving = True
-    return history
+    history_id = HistoryId(disk, WAL, Logger.silent(), snapshot_index)
+    history_id.is_deriving = True
+    return history_id
 
 
 def recover(disk, snapshot, log, applied, rows=None, failure=None):
-    """Open the history as a start does. `snapshot` and `applied` are pairs of index and term.
+    """Open the history id as a start does. `snapshot` and `applied` are pairs of index and term.
 
     `rows` are those of the database's IDENTITY bucket. A stand-in has a `failure`.
     """
@@ -49,7 +49,7 @@ def recover(disk, snapshot, log, applied, rows=None, failure=None):
         failure=failure,
         get=lambda _, key: (rows or {}).get(key),
     )
-    return _open_history(Layout(Path("/"), WAL), disk, Logger.silent(), head, recovered, backend)
+    return _open_history_id(Layout(Path("/"), WAL), disk, Logger.silent(), head, recovered, backend)
 
 
 def after_crash(disk, snapshot_index=0):
@@ -57,59 +57,59 @@ def after_crash(disk, snapshot_index=0):
 
 
 def test_the_id_is_that_of_the_first_request_and_is_durable_at_once(disk):
-    history = start(disk)
-    history.derive([ADDED, ELECTED])
-    assert (history.id, history.is_deriving) == (NO_HISTORY, True)
-    history.derive([FIRST, SECOND])
-    first = history.id
-    assert not history.is_deriving
-    assert after_crash(disk).id == first != NO_HISTORY
-    history.derive([FIRST])
-    assert history.id == first
-    history.derive([SECOND])
-    assert history.id != first
+    history_id = start(disk)
+    history_id.derive([ADDED, ELECTED])
+    assert (history_id.value, history_id.is_deriving) == (NO_HISTORY_ID, True)
+    history_id.derive([FIRST, SECOND])
+    first = history_id.value
+    assert not history_id.is_deriving
+    assert after_crash(disk).value == first != NO_HISTORY_ID
+    history_id.derive([FIRST])
+    assert history_id.value == first
+    history_id.derive([SECOND])
+    assert history_id.value != first
 
 
 def test_a_full_disk_delays_the_file_but_not_the_id(disk):
-    history = start(disk)
+    history_id = start(disk)
     disk.allow(0)
-    history.derive([FIRST])
-    assert history.id != NO_HISTORY == after_crash(disk).id
+    history_id.derive([FIRST])
+    assert history_id.value != NO_HISTORY_ID == after_crash(disk).value
     disk.allow(None)
-    history.tick(REPEAT_S)
-    assert after_crash(disk).id == history.id
+    history_id.tick(REPEAT_S)
+    assert after_crash(disk).value == history_id.value
 
 
 def test_a_damaged_file_counts_as_no_id(disk):
     start(disk).derive([FIRST])
-    content = disk.read(WAL / HISTORY_NAME)
+    content = disk.read(WAL / HISTORY_ID_NAME)
     for position in range(len(content)):
         flipped = content[:position] + bytes([content[position] ^ 1]) + content[position + 1 :]
         for damaged in (flipped, content[:position]):
-            disk.write(WAL / HISTORY_NAME, damaged)
-            assert start(disk).id == NO_HISTORY
+            disk.write(WAL / HISTORY_ID_NAME, damaged)
+            assert start(disk).value == NO_HISTORY_ID
 
 
 def test_the_id_of_a_snapshot_counts_only_once_that_is_installed(disk):
-    history = start(disk)
-    history.offer(50, Lineage(0xAA))
-    assert history.id == after_crash(disk).id == after_crash(disk, 60).id == NO_HISTORY
+    history_id = start(disk)
+    history_id.offer(50, Lineage(0xAA))
+    assert history_id.value == after_crash(disk).value == after_crash(disk, 60).value == NO_HISTORY_ID
     restarted = disk.after_crash(random.Random(1))
-    assert start(restarted, 50).id == after_crash(restarted, 70).id == 0xAA
-    history.offer(60, Lineage(0xBB))
-    history.snapshot_installed(50)
-    assert history.id == after_crash(disk).id == 0xAA
+    assert start(restarted, 50).value == after_crash(restarted, 70).value == 0xAA
+    history_id.offer(60, Lineage(0xBB))
+    history_id.snapshot_installed(50)
+    assert history_id.value == after_crash(disk).value == 0xAA
 
 
 def test_a_snapshot_without_an_id_ends_the_deriving_and_keeps_a_known_id(disk):
-    history = start(disk)
-    history.offer(40, Lineage(0xAA))
-    history.snapshot_installed(50)
-    assert (history.id, history.is_deriving) == (NO_HISTORY, False)
-    history.offer(60, Lineage(0xBB))
-    history.snapshot_installed(60)
-    history.snapshot_installed(70)
-    assert history.id == 0xBB
+    history_id = start(disk)
+    history_id.offer(40, Lineage(0xAA))
+    history_id.snapshot_installed(50)
+    assert (history_id.value, history_id.is_deriving) == (NO_HISTORY_ID, False)
+    history_id.offer(60, Lineage(0xBB))
+    history_id.snapshot_installed(60)
+    history_id.snapshot_installed(70)
+    assert history_id.value == 0xBB
 
 
 @pytest.mark.parametrize(
@@ -141,16 +141,16 @@ def test_only_a_member_that_has_applied_no_request_derives(disk, snapshot, log, 
 )
 def test_the_id_of_another_log_is_discarded(disk, snapshot, log, applied, is_kept):
     start(disk).derive([FIRST])
-    assert bool(recover(disk, snapshot, log, applied).id) == is_kept
-    assert bool(after_crash(disk).id) == is_kept
+    assert bool(recover(disk, snapshot, log, applied).value) == is_kept
+    assert bool(after_crash(disk).value) == is_kept
 
 
 def test_a_member_is_refused_when_the_other_voters_are_no_quorum(disk):
-    history = start(disk)
-    history.derive([FIRST])
-    history.report_peer(2, Lineage(0xAA))
-    history.report_peer(9, Lineage(0xAA))
-    assert not history.is_refused([1, 2, 3])
-    assert history.is_refused([1, 2])
-    history.report_peer(2, Lineage())
-    assert not history.is_refused([1, 2])
+    history_id = start(disk)
+    history_id.derive([FIRST])
+    history_id.report_peer(2, Lineage(0xAA))
+    history_id.report_peer(9, Lineage(0xAA))
+    assert not history_id.is_refused([1, 2, 3])
+    assert history_id.is_refused([1, 2])
+    history_id.report_peer(2, Lineage())
+    assert not history_id.is_refused([1, 2])

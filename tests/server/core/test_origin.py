@@ -40,9 +40,9 @@ def restored(disk, log=(), applied=AT_RESTORE):
     ],
 )
 def test_a_restored_member_refuses_other_data(disk, peer, is_refused):
-    history = restored(disk)
-    assert history.lineage == RESTORED
-    assert history.refuses(peer) == peer.conflicts_with(RESTORED) == is_refused
+    history_id = restored(disk)
+    assert history_id.lineage == RESTORED
+    assert history_id.refuses(peer) == peer.conflicts_with(RESTORED) == is_refused
 
 
 def test_equal_ids_win_over_origins():
@@ -52,30 +52,30 @@ def test_equal_ids_win_over_origins():
 
 @pytest.mark.parametrize("by_snapshot", [False, True])
 def test_a_late_member_accepts_an_imported_peer_once_it_has_caught_up(disk, by_snapshot):
-    history = restored(disk)
-    history.report_peer(2, OLD_WITHOUT_ID)
-    history.report_peer(3, Lineage())
-    assert history.foreign.keys() == {2}
+    history_id = restored(disk)
+    history_id.report_peer(2, OLD_WITHOUT_ID)
+    history_id.report_peer(3, Lineage())
+    assert history_id.foreign.keys() == {2}
     if by_snapshot:
-        history.snapshot_installed(9)  # from etcd, so without an id
+        history_id.snapshot_installed(9)  # from etcd, so without an id
     else:
-        history.derive([FIRST])
-    assert not history.refuses(OLD_WITHOUT_ID)
-    assert not RESTORED.conflicts_with(history.lineage)
+        history_id.derive([FIRST])
+    assert not history_id.refuses(OLD_WITHOUT_ID)
+    assert not RESTORED.conflicts_with(history_id.lineage)
 
 
 def test_data_that_predates_a_restored_majority_is_refused_until_it_is_replaced(disk):
-    history = restored(disk)
-    history.report_peer(2, OLD_WITHOUT_ID)
-    history.report_peer(3, RESTORED)
-    history.derive([FIRST])
-    history.report_peer(3, history.lineage)
-    history.report_peer(2, OLD_WITHOUT_ID)
-    assert history.foreign.keys() == {2}
+    history_id = restored(disk)
+    history_id.report_peer(2, OLD_WITHOUT_ID)
+    history_id.report_peer(3, RESTORED)
+    history_id.derive([FIRST])
+    history_id.report_peer(3, history_id.lineage)
+    history_id.report_peer(2, OLD_WITHOUT_ID)
+    assert history_id.foreign.keys() == {2}
     announced = []
-    history.on_learned = lambda: announced.append(history.lineage)
-    history.report_peer(2, Lineage())
-    assert announced == [Lineage(history.id, OURS)]
+    history_id.on_learned = lambda: announced.append(history_id.lineage)
+    history_id.report_peer(2, Lineage())
+    assert announced == [Lineage(history_id.value, OURS)]
 
 
 @pytest.mark.parametrize(
@@ -101,10 +101,10 @@ def test_the_restored_database_corrects_the_file(disk, content):
 
 
 def test_the_origin_outlasts_the_restored_database(disk):
-    history = restored(disk)
+    history_id = restored(disk)
     assert recover(disk, AT_RESTORE, [], AT_RESTORE, failure=OSError()).lineage == RESTORED
-    history.derive([FIRST])
-    assert recover(disk, AT_RESTORE, [ELECTED, FIRST], (3, 2)).lineage == Lineage(history.id, OURS)
+    history_id.derive([FIRST])
+    assert recover(disk, AT_RESTORE, [ELECTED, FIRST], (3, 2)).lineage == Lineage(history_id.value, OURS)
 
 
 def test_a_member_that_an_earlier_release_has_run_is_not_strict(disk):
@@ -112,18 +112,18 @@ def test_a_member_that_an_earlier_release_has_run_is_not_strict(disk):
 
 
 def test_a_snapshot_passes_the_origin_on_also_across_a_crash(disk):
-    history = start(disk)
-    history.offer(50, Lineage(7, OURS))
-    assert history.lineage == after_crash(disk).lineage == Lineage()
+    history_id = start(disk)
+    history_id.offer(50, Lineage(7, OURS))
+    assert history_id.lineage == after_crash(disk).lineage == Lineage()
     assert start(disk.after_crash(random.Random(1)), 50).lineage == Lineage(7, OURS)
-    history.snapshot_installed(50)
-    assert history.lineage == after_crash(disk).lineage == Lineage(7, OURS)
+    history_id.snapshot_installed(50)
+    assert history_id.lineage == after_crash(disk).lineage == Lineage(7, OURS)
 
 
 @pytest.mark.parametrize(("snapshot", "is_adopted"), [(AT_RESTORE, True), (None, False)])
 def test_only_a_member_restored_without_an_origin_adopts_that_of_its_peer(disk, snapshot, is_adopted):
-    history = recover(disk, snapshot, [], snapshot or (0, 0))
-    history.report_peer(2, RESTORED)
-    assert not history.lineage.is_strict
-    history.derive([FIRST])
-    assert history.refuses(RESTORED) != is_adopted
+    history_id = recover(disk, snapshot, [], snapshot or (0, 0))
+    history_id.report_peer(2, RESTORED)
+    assert not history_id.lineage.is_strict
+    history_id.derive([FIRST])
+    assert history_id.refuses(RESTORED) != is_adopted

@@ -6,7 +6,7 @@ import pytest
 
 from etcdpy.api.peer import probing
 from etcdpy.api.peer.calls import try_urls
-from etcdpy.api.peer.headers import HISTORY_ID, HISTORY_MISMATCH, request_headers
+from etcdpy.api.peer.headers import HISTORY_ID, HISTORY_ID_MISMATCH, request_headers
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.raft.messages import Entry
 from tests.api.peer.test_peer_transport import CLUSTER, connect, heartbeat, pair, run
@@ -19,7 +19,7 @@ def no_regular_probes(monkeypatch):
 
 
 def learn(peer, data):
-    peer.member.history.derive([Entry(2, 5, data=data)])
+    peer.member.history_id.derive([Entry(2, 5, data=data)])
 
 
 def headers_of_stranger(cluster_id=CLUSTER):
@@ -36,8 +36,8 @@ def test_every_route_refuses_another_history():
             client = HttpClient()
             for method, path in routes:
                 answer = await client.request(method, one.url, path, b"", headers_of_stranger(), seconds=30)
-                assert (path, answer.status, answer.text) == (path, 412, HISTORY_MISMATCH)
-                assert answer.headers[HISTORY_ID] == f"{one.member.history.id:x}"
+                assert (path, answer.status, answer.text) == (path, 412, HISTORY_ID_MISMATCH)
+                assert answer.headers[HISTORY_ID] == f"{one.member.history_id.value:x}"
 
             def promote(url):
                 return client.request(
@@ -88,8 +88,8 @@ def test_different_ids_end_all_traffic(known_before):
                 learn(peer, data)
             if known_before == 1:
                 assert not two.transport.find(1).has_streams  # at once, without a request
-            await wait_until(lambda: one.member.history.foreign and two.member.history.foreign)
-            assert one.member.history.foreign == {2: two.member.history.id}
+            await wait_until(lambda: one.member.history_id.foreign and two.member.history_id.foreign)
+            assert one.member.history_id.foreign == {2: two.member.history_id.value}
             for sender, receiver in ((one, two), (two, one)):
                 to = receiver.member.member_id
                 sender.transport.send([heartbeat(to, sender.member.member_id)])
@@ -103,9 +103,9 @@ def test_different_ids_end_all_traffic(known_before):
 def test_a_restored_member_exchanges_no_message_with_other_data():
     async def scenario():
         async with pair() as (restored, old):
-            restored.member.history.is_deriving = True
-            restored.member.history.verify_origin(3, 0xAA)
-            restored.member.history.on_learned()
+            restored.member.history_id.is_deriving = True
+            restored.member.history_id.verify_origin(3, 0xAA)
+            restored.member.history_id.on_learned()
             restored.transport.add(2, [old.url])
             old.transport.add(1, [restored.url])
             for sender, receiver in ((old, restored), (restored, old)):  # before any response has arrived
@@ -114,7 +114,7 @@ def test_a_restored_member_exchanges_no_message_with_other_data():
             assert await restored.member.unreachable.get() == 2
             assert old.member.received.empty()
             assert restored.member.received.empty()
-            assert (restored.member.history.foreign, old.member.history.foreign) == ({2: 0}, {1: 0})
+            assert (restored.member.history_id.foreign, old.member.history_id.foreign) == ({2: 0}, {1: 0})
 
     run(scenario)
 
@@ -124,13 +124,13 @@ def test_streams_close_when_an_empty_member_gets_other_data_without_an_id():
         async with pair() as (restored, empty):
             for peer, origin in ((restored, 0xAA), (empty, 0)):
                 await peer.stop()
-                peer.member.history.is_deriving = True
-                peer.member.history.verify_origin(3 if origin else 0, origin)
+                peer.member.history_id.is_deriving = True
+                peer.member.history_id.verify_origin(3 if origin else 0, origin)
                 await peer.start()
             await connect(restored, empty)
-            empty.member.history.snapshot_installed(9)
+            empty.member.history_id.snapshot_installed(9)
             assert not empty.transport.find(1).has_streams
-            await wait_until(lambda: restored.member.history.foreign)
+            await wait_until(lambda: restored.member.history_id.foreign)
 
     run(scenario)
 
@@ -142,7 +142,7 @@ def test_a_removed_member_of_another_history_is_not_ended():
             learn(two, b"second")
             one.member.removed.add(2)
             two.transport.add(1, [one.url])
-            await wait_until(lambda: two.member.history.foreign)
+            await wait_until(lambda: two.member.history_id.foreign)
             assert not two.member.is_told_removed.is_set()
 
     run(scenario)
@@ -160,7 +160,7 @@ def test_a_stranger_with_the_id_of_a_member_does_not_close_its_streams():
             await client.close()
             assert answer.status == 412
             assert one.transport.find(2).has_streams
-            assert not one.member.history.foreign
+            assert not one.member.history_id.foreign
 
     run(scenario)
 
@@ -171,9 +171,9 @@ def test_the_conflict_ends_when_the_peer_returns_with_other_data():
             learn(one, b"first")
             learn(two, b"second")
             one.transport.add(2, [two.url])
-            await wait_until(lambda: one.member.history.foreign)
+            await wait_until(lambda: one.member.history_id.foreign)
             learn(two, b"first")
             await asyncio.wait_for(connect(one, two), 30)
-            assert not one.member.history.foreign
+            assert not one.member.history_id.foreign
 
     run(scenario)
