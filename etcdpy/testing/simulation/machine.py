@@ -196,7 +196,7 @@ class CheckedLoop(RaftLoop):
     def _check_applied(self, *, is_changed: bool) -> None:
         member, process = self._member, self._member.process
         process.record_lessor_role()
-        process.world.raft_checker.check_history_id(member.member_id, member.history.id)
+        process.world.raft_checker.check_history_id(member.member_id, member.history_id.value)
         if is_changed and not member.node.has_unsaved_snapshot and not member.state.damage.is_halted:
             process.check_store()
             process.world.raft_checker.configured(member.applied_index, member.node.conf_state.voters)
