@@ -48,6 +48,7 @@ from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
+from etcdpy.server.background.tasks import TaskHooks
 from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.base.platform import MemberLoop, Platform, ThreadWorker
@@ -89,6 +90,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.service import Backup
     from etcdpy.operations.doctor.member_certificates import MemberCertificates
     from etcdpy.operations.tracing.tracing import Tracing
+    from etcdpy.server.base.proposals import Result
     from etcdpy.state.cluster.bootstrap import Cluster
 
 SWITCH_INTERVAL_S = 0.000_5
@@ -144,6 +146,7 @@ class Server:
         self._others = () if cluster is None else cluster.others
         self._had_data = cluster is None
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
+        self._published: asyncio.Future[None] = self._loop.create_future()
         loop = MemberLoop(self._loop)
         login_threads = min(processor_count(), LOGIN_THREADS_MAX)
         self._logins_pool = ThreadPoolExecutor(login_threads, "login")
@@ -176,7 +179,8 @@ class Server:
         # These statistics are only used by `/v2/stats`.
         statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
         host.observer = statistics
-        runtime.connect(self._disk, statistics or transport, self.peers)
+        hooks = TaskHooks(on_published=self._on_published, on_lease_expired=self._on_lease_expired)
+        runtime.connect(self._disk, statistics or transport, self.peers, hooks)
         self.api = runtime.api
         self._console = (
             Console(config, self.api, time.time_ns, self._metric_families) if config.has_console else None
@@ -207,8 +211,15 @@ class Server:
 
     def attach_audit(self, audit: Audit) -> None:
         """Record requests in an audit log, which `stop` closes. Call this before `serve`."""
-        self._runtime.background.leases.on_result = audit.lease_expired
         self._audit = audit
+
+    def _on_published(self) -> None:
+        if not self._published.done():
+            self._published.set_result(None)
+
+    def _on_lease_expired(self, lease_id: int, result: Result) -> None:
+        if self._audit is not None:
+            self._audit.lease_expired(lease_id, result)
 
     def _routes(self) -> dict[str, Handler]:
         """Return the optional HTTP endpoints of the client port."""
@@ -221,9 +232,6 @@ class Server:
 
     async def serve(self) -> None:
         """Start the member, wait until it has published its attributes, then open the client port."""
-        published = self._loop.create_future()
-        background = self._runtime.background
-        background.publishing.on_published = lambda: None if published.done() else published.set_result(None)
         if self.config.enable_distributed_tracing:
             self._tracing = _tracing_type()(self.config, self.api)
         self._listeners = member_listeners(
@@ -266,7 +274,7 @@ class Server:
             listen_client_urls=self.config.listen_client_urls,
             listen_metrics_urls=self.config.listen_metrics_urls,
         )
-        await _first(published, self.failed)
+        await _first(self._published, self.failed)
         if self.config.join and self.member.is_learner and not self.failed.done():
             await self._become_voter()
         if self.failed.done():

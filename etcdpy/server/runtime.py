@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.server.background.tasks import BackgroundTasks
+from etcdpy.server.background.tasks import BackgroundTasks, TaskHooks
 from etcdpy.server.base.errors import PermanentlyRemoved
 from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.core.member import Member
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000
+NO_HOOKS = TaskHooks()
 
 
 class Runtime:
@@ -77,10 +78,20 @@ class Runtime:
         platform.scheduler.guard = self._run_job
         self.ticker = Ticker(platform.loop, platform.clock, config.heartbeat_interval_ms / 1000, self._tick)
 
-    def connect(self, disk: Disk, transport: Transport, peers: Peers) -> None:
+    def connect(self, disk: Disk, transport: Transport, peers: Peers, hooks: TaskHooks = NO_HOOKS) -> None:
         """Create the components that need the WAL writer or the peer port. The port needs `member` first."""
         member, platform, storage, loop = self.member, self._platform, self.storage, self._platform.loop
-        self.background = tasks = BackgroundTasks(member, storage, disk, platform, peers, self._force_flag)
+        self.background = tasks = BackgroundTasks(
+            member,
+            storage,
+            disk,
+            platform,
+            peers,
+            self._force_flag,
+            hooks,
+            self._install_repair,
+            self._resume_applying,
+        )
         self.raft_loop = self.loop_type(
             member,
             tasks,
@@ -91,10 +102,6 @@ class Runtime:
             self._install_snapshot,
             loop.call_soon,
             self.ticker,
-        )
-        tasks.repair.install, tasks.repair.resume = (
-            self.raft_loop.repair_state,
-            self.raft_loop.committed.resume,
         )
         space = tasks.space
         self.snapshots = SnapshotSender(member, loop, platform.worker, lambda: space.volumes.writable_bytes)
@@ -122,6 +129,13 @@ class Runtime:
         """Run one step of a job. Skip it if the member has stopped, since the backend may be closed."""
         if not self.member.is_stopped:
             self.member.run(step)
+
+    def _install_repair(self, head: Snapshot) -> None:
+        """Forward to the Raft loop, which is created after the tasks because it calls them."""
+        self.raft_loop.repair_state(head)
+
+    def _resume_applying(self) -> None:
+        self.raft_loop.committed.resume()
 
     def _maybe_campaign(self) -> None:
         """If this member is the only voter, campaign now instead of waiting for an election timeout."""

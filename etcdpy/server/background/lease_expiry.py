@@ -25,14 +25,16 @@ CHECK_INTERVAL_S_MAX = 0.1
 class LeaseExpiry:
     """Revokes expired leases as fast as the cluster applies the revocations.
 
-    Attributes:
+    Args:
         on_result: called with the id of each expired lease and the result of its revocation.
     """
 
-    def __init__(self, member: Member, timer: Timer) -> None:
+    def __init__(
+        self, member: Member, timer: Timer, on_result: Callable[[int, Result], None] | None = None
+    ) -> None:
         self._member = member
         self._timer = timer
-        self.on_result: Callable[[int, Result], None] | None = None
+        self._on_result = on_result
         self._revoking: set[int] = set()
         self._checkpoints_leases = member.config.features["LeaseCheckpoint"]
         self._is_checkpointing = False
@@ -146,8 +148,8 @@ class LeaseExpiry:
     def _propose_revoke(self, lease_id: int) -> None:
         def revoked(result: Result) -> None:
             self._revoking.discard(lease_id)
-            if self.on_result is not None:
-                self.on_result(lease_id, result)
+            if self._on_result is not None:
+                self._on_result(lease_id, result)
             if result.error is None:
                 self._member.metrics.leases_expired += 1
                 self._job.wake()

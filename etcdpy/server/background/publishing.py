@@ -16,17 +16,19 @@ if TYPE_CHECKING:
 class Publishing:
     """Proposes a member's attributes, retrying until the proposal succeeds.
 
+    Args:
+        on_published: called when `is_published` becomes true.
+
     Attributes:
         is_published: whether this member's name and client URLs have been applied.
-        on_published: called when `is_published` becomes true.
     """
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, on_published: Callable[[], None] | None) -> None:
         self._member = member
         self._is_publishing = False
         self._attempts = 0
         self.is_published = False
-        self.on_published: Callable[[], None] = lambda: None
+        self._on_published = on_published
 
     def maybe_publish(self) -> None:
         """Propose the attributes if there is a leader and they are not yet published or in flight."""
@@ -60,4 +62,5 @@ class Publishing:
         self.is_published = True
         ids = {"local-member-id": f"{member.member_id:x}", "cluster-id": f"{member.cluster_id:x}"}
         member.log.info("published local member to cluster through raft", **ids)
-        self.on_published()
+        if self._on_published is not None:
+            self._on_published()

@@ -9,7 +9,7 @@ a second on a quiet member. It runs at every tick during heavy writes, and while
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from etcdpy.raft.messages import Role
 from etcdpy.server.agreement.comparison import Comparison
@@ -33,11 +33,16 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.config.settings import Config
+    from etcdpy.raft.messages import Snapshot
     from etcdpy.server.base.peers import Peers
     from etcdpy.server.base.platform import Limits, Platform
+    from etcdpy.server.base.proposals import Result
     from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
+    from etcdpy.server.space.actions import Action
     from etcdpy.server.startup.force_flag import ForceFlag
 
 HOUSEKEEPING_S: Final = 1.0
@@ -62,8 +67,25 @@ class LogObserver(Protocol):
         """Called once per heartbeat interval."""
 
 
+class TaskHooks(NamedTuple):
+    """Optional callbacks through which the tasks report to the program that runs the member.
+
+    Attributes:
+        on_published: called when the member's name and client URLs have been applied.
+        on_lease_expired: called with the id of each expired lease and the result of its revocation.
+        on_action: called for each automatic maintenance action.
+    """
+
+    on_published: Callable[[], None] | None = None
+    on_lease_expired: Callable[[int, Result], None] | None = None
+    on_action: Callable[[Action], None] | None = None
+
+
 class BackgroundTasks:
     """The background tasks of one member.
+
+    Args:
+        install_repair, resume_applying: what a repair needs from the Raft loop (see `Repair`).
 
     Attributes:
         has_changes: whether the backend may have changes that are not on disk yet.
@@ -77,6 +99,9 @@ class BackgroundTasks:
         platform: Platform,
         peers: Peers,
         force_flag: ForceFlag,
+        hooks: TaskHooks,
+        install_repair: Callable[[Snapshot], None],
+        resume_applying: Callable[[], None],
     ) -> None:
         self._member = member
         timer, scheduler = platform.loop, member.scheduler
@@ -86,8 +111,8 @@ class BackgroundTasks:
         self.transfers = SnapshotTransfers()
         self.hashing = Hashing(member)
         self.corruption = CorruptionMonitor(member, peers.calls, self.hashing)
-        self.space = Space(member, storage, peers, self.transfers, platform)
-        self.publishing = Publishing(member)
+        self.space = Space(member, storage, peers, self.transfers, platform, hooks.on_action)
+        self.publishing = Publishing(member, hooks.on_published)
         self.scrubber = Scrubber(member, platform)
         self.compactions = Compactions(member, self.space.volumes, timer, self.scrubber.restart)
         self.watch_delivery = WatchDelivery(
@@ -100,9 +125,16 @@ class BackgroundTasks:
         )
         self.copies = Copies(member, self.comparison, timer)
         self.repair = Repair(
-            member, peers.calls, platform, where.snap_dir, where.wal_dir, self.comparison.standing
+            member,
+            peers.calls,
+            platform,
+            where.snap_dir,
+            where.wal_dir,
+            self.comparison.standing,
+            install_repair,
+            resume_applying,
         )
-        self.leases = LeaseExpiry(member, timer)
+        self.leases = LeaseExpiry(member, timer, hooks.on_lease_expired)
         self._versions = VersionMonitor(member, peers.calls, peers.transport)
         self._snapshots = RaftSnapshots(
             member, storage, disk, self.transfers, platform.limits, self._log_compacting

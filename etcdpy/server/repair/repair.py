@@ -53,15 +53,14 @@ class Repair:
 
     A member that is only stalled or outvoted hands over the leadership, and replaces nothing.
 
+    Args:
+        install: replaces the database with the received one.
+        resume: continues applying entries.
+
     Attributes:
         obstacle: why the damage is not being repaired, and what the operator can do. Empty if it is.
         received: the head of the database that has arrived, until it is installed.
-        install: replaces the database with the received one. `Runtime` sets it.
-        resume: continues applying entries. `Runtime` sets it.
     """
-
-    install: Callable[[Snapshot], None]
-    resume: Callable[[], None]
 
     def __init__(
         self,
@@ -71,11 +70,15 @@ class Repair:
         snap_dir: Path,
         wal_dir: Path,
         standing: Standing,
+        install: Callable[[Snapshot], None],
+        resume: Callable[[], None],
     ) -> None:
         self._member = member
         self._calls = calls
         self._measure_volume = partial(platform.volume_of, snap_dir)
         self._standing = standing
+        self._install = install
+        self._resume = resume
         self._databases = platform.databases
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
@@ -178,7 +181,7 @@ class Repair:
             self._pull(sources)
         else:
             self._stop_pulling()
-            self.resume()
+            self._resume()
 
     def _report(self, obstacle: str) -> None:
         if obstacle and obstacle != self.obstacle:
@@ -274,7 +277,7 @@ class Repair:
     def _end_request(self) -> None:
         self.received, self._source, self._asked = None, 0, set()
         self._member.propose_empty()  # a leader manages leases again once it has applied this entry
-        self.resume()
+        self._resume()
 
     def wants_database_of(self, member_id: int) -> bool:
         return self.is_pulling and self.received is None and member_id in self._asked
@@ -301,7 +304,7 @@ class Repair:
                 self._log.add()
             except OSError as error:
                 member.log.warn("failed to record a repair", error=error)
-            self.install(head)
+            self._install(head)
         elif not is_recent or now - self._received_at > LOG_WAIT_S:
             member.log.warn("the database for the repair does not match the log", index=head.index)
             self.received = None

@@ -26,19 +26,22 @@ class Action(Enum):
 class Actions:
     """The maintenance actions that a member has taken since it started.
 
+    Args:
+        on_action: a callback for each action. The simulator uses it to count actions.
+
     Attributes:
         counts: how often each action was taken.
-        on_action: a callback for each action. The simulator uses it to count actions.
     """
 
-    def __init__(self, log: Logger) -> None:
+    def __init__(self, log: Logger, on_action: Callable[[Action], None] | None) -> None:
         self._log = log
         self.counts = dict.fromkeys(Action, 0)
-        self.on_action: Callable[[Action], None] = lambda action: None
+        self.on_action = on_action
 
     def record(self, action: Action, reason: str, **fields: object) -> None:
         """Count an action and log it with its reason and any extra fields."""
         self.counts[action] += 1
-        self.on_action(action)
+        if self.on_action is not None:
+            self.on_action(action)
         write = self._log.warn if action is Action.RAISE_ALARM else self._log.info
         write(action.value, reason=reason, **fields)

@@ -14,11 +14,14 @@ from etcdpy.server.space.quota_compaction import QuotaCompaction
 from etcdpy.server.space.volumes import VolumeMonitor
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.server.base.peers import Peers
     from etcdpy.server.base.platform import Platform
     from etcdpy.server.core.member import Member
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.snapshots.sending import SnapshotTransfers
+    from etcdpy.server.space.actions import Action
 
 # While space is ample, the volumes are measured only after this time, or this growth of the log.
 QUIET_MEASURE_S = 1.0
@@ -38,12 +41,13 @@ class Space:
         peers: Peers,
         transfers: SnapshotTransfers,
         platform: Platform,
+        on_action: Callable[[Action], None] | None,
     ) -> None:
         self._member = member
         scale = platform.limits.maintenance_time_scale
         self._log_metrics = storage.log_metrics
         self._measure_at, self._measure_at_bytes = 0.0, 0
-        self.actions = Actions(member.log)
+        self.actions = Actions(member.log, on_action)
         self.alarm = OwnAlarm(member)
         self.allowance = AccountAllowance(member)
         self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
