@@ -36,12 +36,12 @@ class Actions:
     def __init__(self, log: Logger, on_action: Callable[[Action], None] | None) -> None:
         self._log = log
         self.counts = dict.fromkeys(Action, 0)
-        self.on_action = on_action
+        self._on_action = on_action
 
     def record(self, action: Action, reason: str, **fields: object) -> None:
         """Count an action and log it with its reason and any extra fields."""
         self.counts[action] += 1
-        if self.on_action is not None:
-            self.on_action(action)
+        if self._on_action is not None:
+            self._on_action(action)
         write = self._log.warn if action is Action.RAISE_ALARM else self._log.info
         write(action.value, reason=reason, **fields)

@@ -19,6 +19,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.raft.raw_node import RawNode
+from etcdpy.server.background.tasks import TaskHooks
 from etcdpy.server.base.errors import PermanentlyRemoved
 from etcdpy.server.base.platform import Limits, MemberLoop, Platform
 from etcdpy.server.base.scheduler import ROWS_MAX, Scheduler
@@ -417,7 +418,6 @@ class Process:
         self.loop.after_event = ProgressChecker(world.raft_checker, self.node).check_progress
         self.peer_api = SimLocalMember(self)
         self.run_pending(self._open_peer_port)
-        runtime.background.space.actions.on_action = self._count_action
         self.raft_loop = runtime.raft_loop
         world.on_start(self)
         self.member.wakeup.wake()
@@ -425,7 +425,7 @@ class Process:
     def _open_peer_port(self) -> None:
         machine, runtime = self.machine, self.runtime
         self.peers = peers = PeerPort(self.peer_api, self.member, self.world.log)
-        runtime.connect(self, CheckedSender(self), peers)
+        runtime.connect(self, CheckedSender(self), peers, TaskHooks(on_action=self._count_action))
         runtime.ticker.riders.append(peers.transport.periodic)
         self.api = runtime.api
 
