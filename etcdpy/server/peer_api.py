@@ -87,7 +87,8 @@ class PeerApi:
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
         """Report to Raft whether a snapshot has reached a member."""
-        member, transfers = self.member, self._runtime.background.transfers
+        member = self.member
+        transfers = self._runtime.background.transfers
         transfers.running -= 1
         if self._is_repairing.pop(member_id, False) and not ok:
             self._is_repairing[member_id] = False
@@ -185,7 +186,8 @@ class PeerApi:
 
     def founding_json(self) -> bytes:
         """Return the body of GET /etcdpy/founding."""
-        member, node = self.member, self.member.node
+        member = self.member
+        node = member.node
         # A member restored from a backup has the same term and index as a founding member, but it has a
         # snapshot.
         is_unused = (

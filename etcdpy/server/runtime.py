@@ -80,7 +80,10 @@ class Runtime:
 
     def connect(self, disk: Disk, transport: Transport, peers: Peers, hooks: TaskHooks = NO_HOOKS) -> None:
         """Create the components that need the WAL writer or the peer port. The port needs `member` first."""
-        member, platform, storage, loop = self.member, self._platform, self.storage, self._platform.loop
+        member = self.member
+        platform = self._platform
+        storage = self.storage
+        loop = self._platform.loop
         self.background = tasks = BackgroundTasks(
             member,
             storage,
@@ -152,7 +155,8 @@ class Runtime:
 
     def _install_snapshot(self, snapshot: Snapshot) -> State:
         """Replace the backend with the received database, and return the new state."""
-        member, databases = self.member, self._platform.databases
+        member = self.member
+        databases = self._platform.databases
         old = member.state
         self.snapshots.state_replaced()
         old.backend.abandon()

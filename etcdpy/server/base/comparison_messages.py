@@ -112,7 +112,8 @@ class Answer:
             fields = json.loads(body)
             mark = fields["mark"] and Mark(*map(_number, fields["mark"]))
             sums = fields["sums"] and Sums(*fields["sums"])
-            report, epoch = _report(fields["report"]), _number(fields["epoch"])
+            report = _report(fields["report"])
+            epoch = _number(fields["epoch"])
             return cls(report, epoch, mark or None, sums or None, bool(fields["has_sums"]))
         except (KeyError, TypeError, RecursionError) as error:
             raise ValueError(f"not an answer: {error!r}") from error

@@ -158,7 +158,8 @@ class HistoryId:
 
     def report_peer(self, member_id: int, peer: Lineage) -> None:
         """Record a peer's lineage, and log an error if this reveals a new conflict."""
-        before, previous = self.lineage, self._peers.pop(member_id, UNKNOWN_LINEAGE)
+        before = self.lineage
+        previous = self._peers.pop(member_id, UNKNOWN_LINEAGE)
         if peer != UNKNOWN_LINEAGE:
             self._peers[member_id] = peer
         if peer != previous:

@@ -73,7 +73,8 @@ class Wakeup:
     """
 
     def __init__(self) -> None:
-        self.is_scheduled = self.is_saving = False
+        self.is_scheduled = False
+        self.is_saving = False
         self._schedule_turn: Callable[[], object] | None = None
 
     def listen(self, schedule_turn: Callable[[], object] | None) -> None:
@@ -138,8 +139,12 @@ class Member:
         )
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self.leader_found_at: float | None = None
-        self.is_stopped = self._has_failed = self.is_short_of_disk = False
-        self._is_alone = self.is_learner = self.is_read_replica = False
+        self.is_stopped = False
+        self._has_failed = False
+        self.is_short_of_disk = False
+        self._is_alone = False
+        self.is_learner = False
+        self.is_read_replica = False
         self.refresh_configuration()
 
     # Properties for response headers, status and metrics.
@@ -395,7 +400,8 @@ class Member:
 
     def note_damage(self, finding: Finding) -> None:
         """Record damage. `server.repair` acts on it at the next tick."""
-        damage, is_alone = self.state.damage, len(self.state.membership) == 1
+        damage = self.state.damage
+        is_alone = len(self.state.membership) == 1
         if damage.add(finding):
             member_log.found_damage(self.log, finding)
         if is_alone:

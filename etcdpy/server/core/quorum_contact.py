@@ -42,7 +42,8 @@ class QuorumContact:
         now = self._clock()
         if now < self._recent_until or self._node.is_alone:
             return True
-        marks, confirmed = self._marks, self._node.confirmed_round
+        marks = self._marks
+        confirmed = self._node.confirmed_round
         while marks and marks[0][0] <= confirmed:
             self._recent_until = marks.popleft()[1] + self._timeout_s
         return now < self._recent_until

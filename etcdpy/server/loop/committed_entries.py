@@ -141,7 +141,8 @@ class CommittedEntries:
 
     def _apply_some(self) -> bool:
         """Apply entries until the row budget is used up. Return whether more can be applied right away."""
-        member, waiting = self._member, self.waiting
+        member = self._member
+        waiting = self.waiting
         if self.awaits_flush or member.state.lessor.is_loading:
             return False
         damage = member.state.damage
@@ -150,11 +151,13 @@ class CommittedEntries:
         ready_index = UNLIMITED
         # A fetch may read more than its entries, and LMDB can crash on a damaged page.
         if member.state.backend.is_cold and waiting and not damage.is_found:
-            backend, hub = member.state.backend, member.state.hub
+            backend = member.state.backend
+            hub = member.state.hub
             ready_index = self._fetches.advance(backend, hub.has_previous_watchers, self._covered_index)
             if ready_index <= member.applied_index:
                 return False
-        started_at, first_index = member.clock(), member.applied_index
+        started_at = member.clock()
+        first_index = member.applied_index
         self._budget = budget = StepBudget(self.rows_left)
         trail = self._trail
         try:
@@ -214,7 +217,8 @@ class CommittedEntries:
 
     def _apply(self, entry: Entry) -> bool:
         """Apply an entry, or its next step. Return whether it is complete."""
-        member, index = self._member, entry.index
+        member = self._member
+        index = entry.index
         assert index == member.applied_index + 1, f"applying {index} after {member.applied_index}"
         is_covered = index <= self._covered_index
         self._budget.rows_left -= 1
@@ -230,7 +234,8 @@ class CommittedEntries:
         return True
 
     def _apply_request(self, entry: Entry) -> bool:
-        applier, budget = self._member.state.applier, self._budget
+        applier = self._member.state.applier
+        budget = self._budget
         request: Any = None
         if applier.is_busy:
             result = applier.resume(budget.rows_left + 1)

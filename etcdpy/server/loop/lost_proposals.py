@@ -50,7 +50,8 @@ class LostProposals:
 
     def check(self) -> None:
         """Fail the proposals that are known to be lost. Called after applying entries and on each tick."""
-        member, terms = self._member, self.terms
+        member = self._member
+        terms = self.terms
         while terms and terms[0].number < member.applied_term:
             term = terms[0]
             if not term.last_index:
@@ -108,7 +109,8 @@ class LostProposals:
 
         A follower needs its connection to the leader. The leader needs connections to a quorum.
         """
-        leader, own_id = self._member.node.leader, self._member.member_id
+        leader = self._member.node.leader
+        own_id = self._member.member_id
         if not leader:
             return False
 

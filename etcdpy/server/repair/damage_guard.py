@@ -133,7 +133,8 @@ class DamageGuard(Guard):
         return state.damage.is_found or len(state.membership) == 1
 
     def explain(self, error: Exception, *, names_key: bool = True) -> Exception:
-        member, cause = self._member, error.cause if isinstance(error, UnreadableResponse) else error
+        member = self._member
+        cause = error.cause if isinstance(error, UnreadableResponse) else error
         if not member.report_damage(cause):
             return error
         if member.state.damage.is_aside:
@@ -177,7 +178,8 @@ class DamageGuard(Guard):
         ]
 
     def check_request(self, request: Operation, is_permitted: Callable[[], bool], done: Checked) -> None:
-        member, damage = self._member, self._member.state.damage
+        member = self._member
+        damage = member.state.damage
         values, others, written = ranges_read(request)
         for key, range_end in others:
             if key and not range_end and member.state.store.has_bad_entry(key):
@@ -206,7 +208,8 @@ class DamageGuard(Guard):
         self._check_some(store, steps, done)
 
     def _check_some(self, store: Store, steps: Iterator[int], done: Checked) -> None:
-        member, budget = self._member, StepBudget(store.rows_max)
+        member = self._member
+        budget = StepBudget(store.rows_max)
         try:
             for visited in steps if member.state.store is store and not member.is_stopped else ():
                 if budget.spend(visited):

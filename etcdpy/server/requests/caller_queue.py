@@ -86,7 +86,8 @@ class _Group:
 
     def remove(self, path: tuple[Hashable, ...]) -> None:
         """Remove the item at the end of a path, and the groups that become empty."""
-        key, member = path[0], self.members[path[0]]
+        key = path[0]
+        member = self.members[path[0]]
         if member is not _LEAF:
             member.remove(path[1:])
         if not member.members:

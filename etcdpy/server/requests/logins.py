@@ -142,7 +142,8 @@ class Logins:
         host = ""
         if job.caller is not None:
             job.caller.on_cancel = partial(self._remove, job)
-            host, job.connection = host_of(job.caller.peer), job.caller.transport or job.caller.peer
+            host = host_of(job.caller.peer)
+            job.connection = job.caller.transport or job.caller.peer
         self._waiting[job.connection] += 1
         self._queue.add(job, host, self._names.setdefault(job.connection, username), job.connection)
         self._start_next()

@@ -156,7 +156,8 @@ class MemberApi:
         unauthorized caller must not be able to raise the alarm or to fill the WAL with rejected entries.
         """
         state = self.state
-        request_kind, request = state.applier.kinds[kind], decode_body(kind, data)
+        request_kind = state.applier.kinds[kind]
+        request = decode_body(kind, data)
         # A signed token may be newer than the permissions that this member has applied.
         if state.auth.is_enabled and info.revision <= state.auth.revision:
             state.applier.check_allowed(request_kind, request, info)
@@ -266,7 +267,8 @@ class MemberApi:
     ) -> None:
         member = self._member
         lessor = member.state.lessor
-        ttl, lease = self.renew_lease_now(lease_id), lessor.lookup(lease_id)
+        ttl = self.renew_lease_now(lease_id)
+        lease = lessor.lookup(lease_id)
         if ttl > 0:
             done(Result(pb.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl)))
         elif lease is not None and not lease.has_expired:
