@@ -90,7 +90,9 @@ class RaftLoop:
         self._peers = peers
         self._connections = connections = peers.transport
         self._install_snapshot = install_snapshot
-        node, clock, tick_s = member.node, member.clock, member.config.heartbeat_interval_ms / 1000
+        node = member.node
+        clock = member.clock
+        tick_s = member.config.heartbeat_interval_ms / 1000
         self._leader_monitor = LeaderMonitor(node, connections, clock, tick_s)
         self._lost = LostProposals(member, connections)
         self._forwarded = ForwardedProposals(node, clock, member.config.election_timeout_ms / 1000)
@@ -112,7 +114,9 @@ class RaftLoop:
 
     def step(self, message: Message) -> None:
         """Process a Raft message from a peer."""
-        member, node, kind = self._member, self._member.node, message.type
+        member = self._member
+        node = member.node
+        kind = message.type
         if self._ticker.is_deferring:
             self._ticker.catch_up()
         if member.is_stopped:
@@ -147,7 +151,8 @@ class RaftLoop:
         member = self._member
         if member.is_stopped:
             return
-        node, now = member.node, member.clock()
+        node = member.node
+        now = member.clock()
         if node.role is Role.LEADER:
             member.quorum_contact.mark()
             self._count_late_heartbeats(now)
@@ -184,7 +189,8 @@ class RaftLoop:
 
     def _check_flush(self) -> None:
         """Decide whether new writes must wait for the running flush, and whether it has stalled."""
-        state, committed = self._member.state, self.committed
+        state = self._member.state
+        committed = self.committed
         backend = state.backend
         # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
         # the alarm must get through.
@@ -202,7 +208,8 @@ class RaftLoop:
         self._watches_flush = self._is_overloaded or is_same_flush or not state.damage.is_healthy
 
     def _check_stall(self, is_full: bool) -> None:
-        member, damage = self._member, self._member.state.damage
+        member = self._member
+        damage = member.state.damage
         if self._held_ticks >= (1 if is_full else STALL_TIMEOUTS) * member.config.election_ticks:
             if damage.maybe_move(Cause.STALL):
                 member_log.flush_stalled(member.log)
@@ -223,7 +230,8 @@ class RaftLoop:
     def next_ready(self) -> Ready | None:
         """Pass the queued requests to Raft, and return Raft's next output, if any."""
         member = self._member
-        node, inbox = member.node, member.inbox
+        node = member.node
+        inbox = member.inbox
         if self._forwarded.held:
             self._forwarded.release()
         if inbox.decisions:
@@ -348,7 +356,8 @@ class RaftLoop:
 
         As after a restart, the database may be ahead of the applied index.
         """
-        member, alarm = self._member, self._background.space.alarm
+        member = self._member
+        alarm = self._background.space.alarm
         cause = alarm.cause_at(head.index)
         member.state = self._install_snapshot(head)
         alarm.restore(cause)
@@ -363,7 +372,8 @@ class RaftLoop:
         self._peers.reset_peers()
 
     def _leadership_changed(self, soft_state: SoftState) -> None:
-        member, now = self._member, self._member.clock()
+        member = self._member
+        now = member.clock()
         member_log.leader_changed(member.log, soft_state, member.node.term)
         self._ticker.resume()
         if soft_state.leader != self._leader:
