@@ -1,8 +1,9 @@
 #!/bin/sh
-# Replaces the data of the stopped Compose cluster with its continuous backup (docs/operate/drills.md). Run it in the
-# directory of docker-compose.yml, with flags of `etcdpyutl backup restore`:
+# Replaces the data of the stopped Compose cluster with its continuous backup or a snapshot (docs/operate/restore.md).
+# Run it in the directory of docker-compose.yml, with flags of `etcdpyutl backup restore` or with the snapshot's file:
 #
 #   sh deploy/compose/restore.sh [--timeline=ID] [--identity=FILE] [--time=TIME] ...
+#   sh deploy/compose/restore.sh --snapshot=FILE [--bump-revision=N] [--skip-hash-check]
 #
 # It restores beside the data of m1. Only when that has worked does it rename each member's directory `member` to
 # `member.before`. The other members then join m1. No volume is deleted: one may hold the archive, or the data of
@@ -14,22 +15,28 @@ fail() {
     exit 1
 }
 
-# The private keys reach the container on its standard input, so that they are never stored there.
 keys=
+snapshot=
 checks_login=yes
 for argument; do
     shift
     case $argument in
         --identity=*) keys=$(printf '%s\n' "$keys" && cat "${argument#*=}") ;;
+        --snapshot=?*) snapshot=${argument#*=} ;;
         --without-login) checks_login= ;;
-        --timeline=* | --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*)
+        --timeline=* | --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=* | --skip-hash-check)
             set -- "$@" "$argument"
             ;;
         *) fail "cannot use $argument. Write --timeline=ID, --identity=FILE, --time=TIME, --revision=N, --index=N," \
-            "--bump-revision=N, --retry-timeout=DURATION or --without-login" ;;
+            "--bump-revision=N, --retry-timeout=DURATION, --snapshot=FILE, --skip-hash-check or --without-login" ;;
     esac
 done
 [ -z "$keys" ] || set -- "$@" --identity=/dev/stdin
+
+# The private keys or the snapshot reach the container on its standard input, so that they are never stored there.
+print_input() {
+    if [ -n "$snapshot" ]; then cat -- "$snapshot"; else printf '%s\n' "$keys"; fi
+}
 
 # in_volume MEMBER COMMANDS
 in_volume() {
@@ -42,13 +49,17 @@ export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has already p
 config=$(docker compose config)
 members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCD_NAME: //p')
 
-printf '%s\n' "$keys" | docker compose run --rm --no-TTY --workdir=/var/lib/etcd --env "CHECKS_LOGIN=$checks_login" \
-    m1 sh -ec '
+print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd --env "CHECKS_LOGIN=$checks_login" \
+    --env "IS_SNAPSHOT=${snapshot:+yes}" m1 sh -ec '
     peer=$ETCD_INITIAL_ADVERTISE_PEER_URLS
     rm -rf member.restored member.trial
     trap "rm -rf member.trial" EXIT
-    etcdpyutl backup restore "${ETCD_BACKUP_URL:?is not in backup.env}" --name=m1 \
-        --initial-cluster="m1=$peer" --initial-advertise-peer-urls="$peer" --data-dir=member.trial "$@"
+    if [ -n "$IS_SNAPSHOT" ]; then
+        set -- snapshot restore /dev/stdin --bump-revision=1000000000 --mark-compacted "$@"
+    else
+        set -- backup restore "${ETCD_BACKUP_URL:?is not in backup.env}" "$@"
+    fi
+    etcdpyutl "$@" --name=m1 --initial-cluster="m1=$peer" --initial-advertise-peer-urls="$peer" --data-dir=member.trial
     if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}" ]; then
         /opt/etcdpy/bin/python -m etcdpy.commands.container_login_check member.trial/member/snap/db
     fi

@@ -15,6 +15,7 @@ from tests.support.console import PASSWORD, enable_auth
 
 pytestmark = pytest.mark.cluster
 MEMBERS = ("m1", "m2", "m3")
+SNAPSHOT = "--snapshot=backup.db"
 # Stands in for Compose. `run` runs the command in the directory of the member.
 DOCKER = """#!/bin/sh
 case $2 in
@@ -45,7 +46,7 @@ def project(tmp_path):
 
 
 def write_archive(stage, project, *, has_login=False):
-    """The archive is in the volume of m1, which a member allows with a warning."""
+    """Write an archive and `backup.db`. The archive is in the volume of m1, which a member allows."""
     url = (project / "m1/archive").as_uri()
     server = stage.server(f"--backup-url={url}", "--backup-interval=100ms")
     with Client(server.endpoint, timeout=30) as client:
@@ -54,16 +55,18 @@ def write_archive(stage, project, *, has_login=False):
             enable_auth(client)
     login = [f"--user=root:{PASSWORD}"] if has_login else []
     assert stage.ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT, *login)[0] == 0
+    snapshot = str(project / "backup.db")
+    assert stage.ctl("snapshot", "save", snapshot, f"--endpoints={server.endpoint}", *login)[0] == 0
     server.stop()
 
 
-def restore(project, *flags, **variables):
+def restore(project, *flags, source="--timeline=latest", **variables):
     variables |= {
         "PATH": os.pathsep.join([str(project), str(Path(sys.executable).parent), os.environ["PATH"]]),
         "ETCD_BACKUP_URL": (project / "m1/archive").as_uri(),
         "ETCD_INITIAL_ADVERTISE_PEER_URLS": "http://127.0.0.1:2380",
     }
-    command = ["sh", "restore.sh", "--timeline=latest", *flags]
+    command = ["sh", "restore.sh", source, *flags]
     environment = os.environ | variables
     return subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
 
@@ -87,7 +90,21 @@ def test_restore_keeps_the_old_data_and_all_other_files(own_stage, project):  # 
         assert (project / "m2/member.before/old").exists()
 
 
+def test_snapshot_without_authentication_does_not_open_the_secure_cluster(own_stage, project):  # noqa: F811
+    write_archive(own_stage, project)
+    before = listing(project)
+    assert "nothing was deleted" in restore(project, source="--snapshot=missing.db").stderr
+    refused = restore(project, source=SNAPSHOT, ETCD_ROOT_PASSWORD_FILE="secret")
+    assert "has no authentication" in refused.stderr
+    assert listing(project) == before
+
+    done = restore(project, source=SNAPSHOT)
+    assert done.returncode == 0, done.stderr
+    assert listing(project) == [["archive", "member", "member.before"], *[["member.before"]] * 2]
+
+
 def test_secure_cluster_accepts_data_with_authentication(own_stage, project):  # noqa: F811
     write_archive(own_stage, project, has_login=True)
-    done = restore(project, ETCD_ROOT_PASSWORD_FILE="secret")
-    assert done.returncode == 0, done.stderr
+    for source in ("--timeline=latest", SNAPSHOT):
+        done = restore(project, source=source, ETCD_ROOT_PASSWORD_FILE="secret")
+        assert done.returncode == 0, done.stderr
