@@ -91,7 +91,7 @@ spec:
         imagePullPolicy: IfNotPresent
         # Only the first three pods add and replace themselves, because scaling down removes no member. A pod that was
         # added with `etcdctl member add` must start with the URLs of all members. The file `force-new-cluster` is the
-        # marker of docs/operate/recover.md; `force-new-cluster.once` tells the member that the flag is temporary.
+        # marker of docs/operate/lost-quorum.md; `force-new-cluster.once` tells the member that the flag is temporary.
         command:
         - sh
         - -euc

@@ -1,4 +1,4 @@
-"""The repair steps in docs/operate/repair.md, for a member that has skipped an entry."""
+"""A member that has skipped an entry is replaced, or rebuilds its database from the log."""
 
 from __future__ import annotations
 

@@ -167,9 +167,9 @@ def test_cluster_is_recovered_from_a_fourth_pod(
 def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     pods: list[Pod], client: Client, tmp_path: Path
 ) -> None:
-    """The steps of recover.md, with its commands for `kubectl exec`."""
+    """The steps of lost-quorum.md, with its commands for `kubectl exec`."""
     first, stale, third, fourth, survivor = pods
-    page = (DEPLOY.parent / "docs/operate/recover.md").read_text()
+    page = (DEPLOY.parent / "docs/operate/lost-quorum.md").read_text()
     status, _, add, promotion = re.findall(r"kubectl -n etcd exec \S+ -- (.*)", page)
     variables = {"ETCD_INITIAL_CLUSTER_STATE": "existing", "ETCD_JOIN_PASSWORD": "secret"}
 

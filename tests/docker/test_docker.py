@@ -29,6 +29,7 @@ COMPOSE = re.search(r"`([^`\n]*docker compose[^`]+)`", README)[1]
 START, UPDATE, START_SECURE, RENEW = compose_blocks("cluster")
 (USE_SECURE,) = (block for block in blocks("cluster") if "secure/ca.pem" in block)
 TURN_ON_BACKUP, DRILL = compose_blocks("drills")
+(RESTORE,) = compose_blocks("restore")
 REPAIR, REPAIR_BY_HAND = compose_blocks("replace")
 URL = "http://127.0.0.1:2379"
 SECURE_URL = "https://127.0.0.1:2379"
@@ -294,7 +295,7 @@ def test_member_is_replaced_by_hand_and_with_a_password(project: Clone) -> None:
 
 @pytest.mark.slow
 def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) -> None:
-    recover, restore = compose_blocks("recover")
+    stop, force, start = compose_blocks("lost-quorum")
     project.run(START)
     project.put("kept")
     project.run(
@@ -303,21 +304,22 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
     # Without containers nothing protects the volume of m1, so this shows that the command leaves it alone.
     project.run("docker compose down; docker compose down --volumes m2 m3; docker compose up --detach")
     eventually(lambda: "has no quorum" in project.run("docker compose logs m2"))
-    stop, force, *start = recover.splitlines()
     project.run(stop)
+    assert "member/snap/db" in project.run("tar -tf m1.tar")
     forced = project.run(force.replace(" run ", " run --detach ")).strip()
     eventually(lambda: "ready to serve client requests" in project.run(f"docker logs {forced} 2>&1"))
     docker("kill", "--signal=INT", forced)
     eventually(lambda: not docker("ps", "--quiet", f"--filter=id={forced}"))
-    project.run("\n".join(start))
+    project.run(start)
     project.check_members()
 
     project.run("head -c 9000 backup.db >truncated.db")
-    running = project.starts()
-    assert "is truncated" in project.attempt(restore.replace("backup.db", "truncated.db")).stderr
-    assert project.starts() == running
+    project.put("newer")
+    assert "is truncated" in project.attempt(RESTORE.replace("backup.db", "truncated.db")).stderr
+    project.run("docker compose up --wait")
+    project.check_members(2)
 
-    project.run(restore)
+    project.run(RESTORE)
     project.check_members()
 
 
@@ -406,8 +408,7 @@ def test_secure_cluster_is_repaired_and_updated_beside_plain_volumes(project: Cl
     assert project.run(f"{HTTP_STATUS} --cacert secure/ca.pem {SECURE_URL}/console/") == "200"
     assert "secret" not in project.run("docker compose logs").replace("/run/secrets", "")
 
-    _, restore_snapshot = compose_blocks("recover")
-    project.run(restore_snapshot.replace("http://", "https://"))
+    project.run(RESTORE)
     assert project.ctl("auth status")["enabled"]
     assert project.ctl("get plain")["count"] == 1
 

@@ -17,6 +17,30 @@ three_members() {
     member 3 "$@"
 }
 
+# lose_a_put KEY VALUE N...: writes a key that each mN has in its log, but not in its database.
+lose_a_put() {
+    local n
+    for n in "${@:3}"; do
+        stop "m$n"
+        cp "m$n.etcd/member/snap/db" "m$n.etcd/older"
+        member "$n"
+    done
+    eventually etcdpyctl --endpoints="http://10.0.0.$n:2379" put "$1" "$2"
+    for n in "${@:3}"; do
+        eventually etcdpyctl --endpoints="http://10.0.0.$n:2379" get "$1"
+    done
+    stop $(printf 'm%s ' "${@:3}")
+    for n in "${@:3}"; do
+        python "$REPOSITORY/tests/manual/rewind.py" "m$n.etcd/member/snap/db" "m$n.etcd/older"
+        member "$n"
+    done
+}
+
+# logged NAME TEXT: the server has logged this text since its last start.
+logged() {
+    grep -qF -- "$2" "$SERVERS/$1.log"
+}
+
 # printed TEXT: the last block has printed this text.
 printed() {
     grep -qF -- "$1" "$OUTPUT.last"

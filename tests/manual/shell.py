@@ -51,6 +51,8 @@ def run(script: str, directory: Path) -> None:
     if code != 0:
         files = [directory / "log", *directory.glob("output"), *sorted(directory.glob("servers/*.log"))]
         raise ScriptFailed("\n".join(f"--- {file.name}\n{_tail(file)}" for file in files))
+    if "lose_a_put" in script:  # the members are meant to differ
+        return
     if alarms := [line for line in false_alarms(directory.glob("servers/*.log")) if DISAGREEMENT in line]:
         raise ScriptFailed("\n".join(alarms))
 
