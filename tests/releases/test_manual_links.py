@@ -43,3 +43,7 @@ def test_current_links_lead_somewhere() -> None:
 @pytest.mark.parametrize("link", ["docs/operate/missing.md", "docs/operate/repair.md#missing"])
 def test_missing_target_is_noticed(link: str) -> None:
     assert not leads_somewhere(link)
+
+
+def test_current_links_skip_the_signposts() -> None:
+    assert [link for link in current_links() if re.search(r"/(recover|repair)\.md", link)] == []

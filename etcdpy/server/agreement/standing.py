@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     Scrub = Callable[[Callable[[], None]], None]
 
-MANUAL: Final = 'see "Members that differ" in docs/operate/repair.md'
+MANUAL: Final = "see docs/operate/members-differ.md"
 
 
 class Standing:
