@@ -4,6 +4,9 @@ Every transaction that writes gets the next *revision*, and old values stay read
 removes them. The KEY bucket has one *record* per change, as in etcd. INDEX, LINKS, COUNTS and ATTACHMENTS are
 derived from it, and are rebuilt when a snapshot is imported.
 
+INDEX maps a key to its newest record, and LINKS leads from each record to the one that it replaced.
+`docs/storage.md` follows three puts, a delete and a compaction through these buckets, with a drawing.
+
 Invariants:
 
 - Writes are deterministic: the same Raft entries produce the same KEY bytes on every member, and in etcd.

@@ -8,6 +8,13 @@ thread, which writes it in one LMDB transaction. A read checks the open batch, t
 LMDB, so it sees the latest write. The exception is the *staged* writes of a large entry, which stay in a
 separate batch until that entry is complete.
 
+Four terms are this package's own:
+
+- The *tally* is a running estimate of the size that the data would have in etcd. The quota limits it.
+- The *seal* is a row with the checksums of the small buckets and the id of the transaction that wrote them.
+- *Shelves* are small dicts, one per key range, that hold the writes of a large entry in a batch.
+- An *outline* is a record's key and the size of its value, read without the value.
+
 Invariants:
 
 - Each flush is atomic and includes the *consistent index*, the last Raft entry whose effects it contains.
@@ -23,6 +30,7 @@ Invariants:
 Read `layers` first, then `backend`.
 
     layers          reads and writes across the two batches and LMDB
+    batch           the writes that are not flushed yet; `shelves` holds those of a large entry
     backend         opening, closing and flushing, also on a full disk
     flush_schedule  when a flush is due, and who waits for it
     committer       the thread that writes a batch to LMDB, in one `transaction`

@@ -5,7 +5,8 @@ the dict. Keys are sorted lazily, by the first scan after they were added; dicts
 unsorted keys are the last ones. The sorted keys are kept in blocks, so that the cost of adding a key does not
 grow with the batch.
 
-When a large entry is applied in steps, its changes are moved to `Shelves` after each step.
+When a large entry is applied in steps, its changes are moved to `Shelves` after each step. These are many
+small dicts, one per key range, which grow without the long pause of one large dict.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -187,7 +188,10 @@ class Batch:
             overlay.discard()
 
     def seal(self, index: int, term: int) -> None:
-        """Record the index and term of the last Raft entry whose effects are in the batch."""
+        """Record the index and term of the last Raft entry whose effects are in the batch.
+
+        This is unrelated to the database's `Seal`.
+        """
         self.consistent_index = index
         self.consistent_term = term
         meta = self.values[Bucket.META]

@@ -1,8 +1,8 @@
-"""The *seal*: a row that every transaction of this release rewrites, to vouch for the state that it leaves.
+"""The *seal*: a row with the digests of the small buckets, and the id of the transaction that wrote them.
 
-The seal holds LMDB's transaction id and the digests of the small buckets (see `checksums`). Like the tally,
-it is stored in LMDB's unnamed database, where earlier releases ignore it. If one of them has written to the
-file, the id is out of date, and the seal is rebuilt when the file is opened. While the file is open, only
+Every transaction rewrites the seal, so the digests (see `checksums`) are current if its id is LMDB's latest.
+It is stored in LMDB's unnamed database, where releases before 0.4.0 ignore it. If one of them has written to
+the file, the id is out of date, and the seal is rebuilt when the file is opened. While the file is open, only
 damage can make the ids differ.
 """
 

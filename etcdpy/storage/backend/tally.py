@@ -1,6 +1,6 @@
-"""The database size that counts toward the quota: what etcd's buckets would occupy in a bbolt file.
+"""The *tally*: the size that counts toward the quota, which is what the data would occupy in etcd's file.
 
-The size of the LMDB file is not comparable to etcd's. It also includes the derived buckets, the free pages
+The size of the LMDB file is not comparable to bbolt's. It also includes the derived buckets, the free pages
 that updating them leaves behind, and whole pages for each value above 2 KB. So the KEY bucket's records are
 counted as they are written and removed. etcd's other buckets have short rows and are counted by their pages.
 

@@ -1,4 +1,7 @@
-"""One LMDB write transaction, which also maintains the derived data: checksums, the seal and the tally."""
+"""One LMDB write transaction, which also updates the derived data.
+
+That is the checksums of records, the digests of the small buckets (`seal`) and the quota's size (`tally`).
+"""
 
 from typing import TYPE_CHECKING, Any, Final, Self
 
