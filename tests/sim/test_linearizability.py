@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from itertools import permutations
+import random
+from collections import Counter
 from math import inf
-from typing import TYPE_CHECKING
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.testing.simulation.linearizability import Call, Kind, check_history, is_linearizable
 from tests.support.groups import examples
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 KEY = b"k"
 
@@ -95,6 +93,50 @@ def test_many_unknown_deletes_do_not_multiply_the_search() -> None:
     assert is_linearizable([*calls, call(Kind.READ, 1000, 1001, seen=b"38")]) is False
 
 
+def assert_decided_quickly(calls: list[Call], last_value: bytes | None, stale_value: bytes) -> None:
+    """Check both verdicts with a small part of the limit. A stale read at the end exhausts the search."""
+    start = 1 + int(max(one.end for one in calls if one.is_known))
+    for seen, verdict in ((last_value, True), (stale_value, False)):
+        assert is_linearizable([*calls, call(Kind.READ, start, start + 1, seen=seen)], 10_000) is verdict
+
+
+@pytest.mark.parametrize("kind", [Kind.PUT, Kind.SWAP])
+@pytest.mark.parametrize("direction", [1, -1])
+def test_a_backlog_of_unknown_writes_does_not_multiply_the_search(kind: Kind, direction: int) -> None:
+    """All writes time out in a slow cluster, and reads see them one by one much later."""
+    values = [b"%d" % number for number in range(300)]
+    calls = []
+    for number, (before, value) in enumerate(zip([None, *values], values, strict=False)):
+        calls.append(call(kind, 500 + direction * number, inf, value=value, expected=before))
+        calls.append(call(Kind.READ, 1000 + 2 * number, 1001 + 2 * number, seen=value))
+    assert_decided_quickly(calls, values[-1], values[-2])
+
+
+def test_concurrent_reads_do_not_multiply_the_search() -> None:
+    calls = [call(Kind.PUT, 1, 2, value=b"1"), call(Kind.PUT, 3, 100, value=b"2", seen=b"1")]
+    calls += [call(Kind.READ, 4 + number, 50 + number, seen=b"1") for number in range(40)]
+    assert_decided_quickly(calls, b"2", b"1")
+
+
+def test_concurrent_reads_of_different_unknown_writes_do_not_multiply_the_search() -> None:
+    calls = []
+    for number in range(7):
+        calls.append(call(Kind.PUT, number, inf, value=b"%d" % number))
+        calls.append(call(Kind.READ, 10 + number, 20 + number, seen=b"%d" % number))
+    assert_decided_quickly([*calls, call(Kind.PUT, 30, 31, value=b"last", seen=b"0")], b"last", b"0")
+
+
+def test_unknown_deletes_between_unknown_writes_do_not_multiply_the_search() -> None:
+    calls = [call(Kind.DELETE, number, inf) for number in range(100)]
+    for number in range(200):
+        start = 100 + 10 * number
+        calls.append(call(Kind.PUT, start, inf, value=b"%d" % number))
+        calls.append(call(Kind.READ, start + 1, start + 2, seen=b"%d" % number))
+        if number >= 100:  # these reads need all the deletes
+            calls.append(call(Kind.READ, start + 3, start + 4, seen=None))
+    assert_decided_quickly(calls, None, b"199")
+
+
 @st.composite
 def histories(draw: st.DrawFn) -> list[Call]:
     """A few calls on one key, with answers that are often possible."""
@@ -114,28 +156,73 @@ def histories(draw: st.DrawFn) -> list[Call]:
     return calls
 
 
-def by_trying_all(calls: list[Call]) -> bool:
-    known = [one for one in calls if one.is_known]
-    unknown = [one for one in calls if not one.is_known and one.kind is not Kind.READ]
-    for chosen in range(1 << len(unknown)):
-        taken = known + [one for bit, one in enumerate(unknown) if chosen >> bit & 1]
-        if any(explains(order) for order in permutations(taken)):
+def by_trying_all(calls: list[Call], state: bytes | None = None) -> bool:
+    """Return whether some order of all known calls and any unknown ones explains the responses."""
+    if not any(one.is_known for one in calls):
+        return True
+    for position, one in enumerate(calls):
+        others = calls[:position] + calls[position + 1 :]
+        fits, after = one.result(state)
+        if fits and not any(other.end < one.start for other in others) and by_trying_all(others, after):
             return True
     return False
-
-
-def explains(order: Sequence[Call]) -> bool:
-    state: bytes | None = None
-    for position, one in enumerate(order):
-        if any(later.end < one.start for later in order[position + 1 :]):
-            return False
-        fits, state = one.result(state)
-        if not fits:
-            return False
-    return True
 
 
 @settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(histories())
 def test_the_checker_agrees_with_one_that_tries_all_orders(calls: list[Call]) -> None:
     assert is_linearizable(calls) is by_trying_all(calls)
+
+
+def legal_history(rng: random.Random) -> list[Call]:
+    """Return the calls of a real register. Some have no response, and take effect late or never."""
+    calls: list[Call] = []
+    state: bytes | None = None
+    spread, unknown_share = rng.choice((2, 10, 30)), rng.choice((0.1, 0.4, 0.7))
+    for number in range(rng.randrange(2, 9)):
+        kind, now = rng.choice(list(Kind)), 10 * number
+        # Starts are even and ends are odd, because no two events have the same time in the simulator.
+        one = call(kind, now - 2 * rng.randrange(spread), now + 2 * rng.randrange(spread) + 1, seen=state)
+        if kind in (Kind.PUT, Kind.SWAP):
+            one.value = b"%d" % number
+        if kind is Kind.SWAP:
+            one.expected = rng.choice([state, None, *(earlier.seen for earlier in calls[-2:])])
+        if kind is not Kind.READ and rng.random() < unknown_share:
+            one.start, one.end, one.seen = one.start - 2 * rng.randrange(30), inf, None
+        if one.is_known or rng.random() < 0.8:
+            state = one.result(state)[1]
+        calls.append(one)
+    rng.shuffle(calls)
+    return calls
+
+
+def corrupt(calls: list[Call], rng: random.Random) -> None:
+    """Change a response, move a call in time, or remove a call."""
+    one, draw = rng.choice(calls), rng.random()
+    if draw < 0.5 and one.is_known:
+        one.seen = rng.choice([other.value for other in calls])
+    elif draw < 0.8:
+        shift = 2 * rng.randrange(-30, 30)
+        one.start, one.end = one.start + shift, one.end + shift
+    else:
+        calls.remove(one)
+
+
+def expects_only_seen_values(calls: list[Call]) -> bool:
+    return {one.expected for one in calls} <= {None, *(one.seen for one in calls)}
+
+
+@pytest.mark.parametrize("corruptions", [0, 1, 2])
+def test_the_checker_agrees_on_legal_and_corrupted_histories(corruptions: int) -> None:
+    rng = random.Random(corruptions)
+    verdicts: Counter[bool] = Counter()
+    while verdicts.total() < 4000:
+        calls = legal_history(rng)
+        for _ in range(corruptions):
+            corrupt(calls, rng)
+        if expects_only_seen_values(calls):
+            verdict = by_trying_all(calls)
+            assert is_linearizable(calls) is verdict, calls
+            verdicts[verdict] += 1
+    assert verdicts[True] > 1000
+    assert verdicts[False] > 500 if corruptions else not verdicts[False]

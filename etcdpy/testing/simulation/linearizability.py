@@ -4,10 +4,12 @@ This is the Wing and Gong search, with Lowe's cache of visited states: order the
 consistent with real time, and check whether a register would have returned the same results. Keys are
 independent, so each key is searched separately.
 
-Every written value is unique, which keeps the search short. A call with an unknown outcome has no end time:
-it can take effect at any time, or never. If no client saw its value, the call can be dropped, because any
-read between it and the next write would have seen the value. If a client saw the value, the call took effect
-before the first response that contains it.
+The history must have two properties: every written value is unique, and a swap expects only a value that some
+response contains. The search relies on them to skip orders without changing its verdict.
+
+A call with an unknown outcome has no end time: it can take effect at any time, or never. If no client saw its
+value, the call can be dropped, because any read between it and the next write would have seen the value. If a
+client saw the value, the call took effect immediately before one of the calls that saw it.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -81,127 +83,115 @@ def check_history(calls: Iterable[Call]) -> tuple[bytes | None, int]:
 
 
 def is_linearizable(calls: list[Call], steps_max: int = STEPS_MAX) -> bool | None:
-    """Return whether the calls on one key are linearizable, or None if the search takes too many steps."""
-    calls, ends = _bounded(calls)
-    required = sum(end != inf for end in ends)
-    # Deletes with an unknown result are interchangeable, so it is enough to try them in one order.
-    optional = [number for number, end in enumerate(ends) if end == inf]
-    order = _Order([call.start for call in calls], ends)
-    state: bytes | None = None
-    mask = options = 0
-    taken: list[tuple[int, bytes | None]] = []
-    tried: set[tuple[int, bytes | None]] = set()
-    position = order.first
-    for _ in range(steps_max):
-        if len(taken) - options == required:
-            return True
-        number = order.call_at(position)
-        if number >= 0:
-            is_option = ends[number] == inf
-            fits, after = calls[number].result(state)
-            if is_option and (number != optional[options] or state is None):
-                fits = False
-            if fits and (mask | 1 << number, after) not in tried:
-                mask |= 1 << number
-                tried.add((mask, after))
-                taken.append((number, state))
-                options += is_option
-                state = after
-                order.remove(number)
-                position = order.first
-            else:
-                position = order.next(position)
-        elif taken:
-            # Reached the end of a call that is not linearized yet, so backtrack and try another order.
-            number, state = taken.pop()
-            mask &= ~(1 << number)
-            options -= ends[number] == inf
-            order.restore(number)
-            position = order.next(order.start_position(number))
-        else:
-            return False
-    return None
+    """Return whether the calls on one key are linearizable, or None if the search takes too many steps.
+
+    A step examines one call as the next in the order.
+    """
+    return _Search(calls).run(steps_max)
 
 
-def _bounded(calls: list[Call]) -> tuple[list[Call], list[float]]:
-    """Return the relevant calls, and the time by which each must have taken effect."""
-    first_seen: dict[bytes, float] = {}
+class _Window(NamedTuple):
+    """A call that must take effect, and the times between which it does."""
+
+    start: float
+    end: float
+    call: Call
+
+
+class _State(NamedTuple):
+    """The result of a partial order.
+
+    Attributes:
+        pending: a bit for each window whose call is not in the order yet.
+        value: the value of the key.
+        deletes: the number of deletes with an unknown outcome in the order.
+    """
+
+    pending: int
+    value: bytes | None
+    deletes: int
+
+
+def _windows(calls: list[Call]) -> list[_Window]:
+    """Return the windows of the calls that must take effect, sorted by their start."""
+    known = [call for call in calls if call.is_known]
+    observers: dict[bytes | None, list[Call]] = {}
+    for call in known:
+        observers.setdefault(call.seen, []).append(call)
+    windows = [_Window(call.start, call.end, call) for call in known]
     for call in calls:
-        if call.is_known and call.seen is not None:
-            first_seen[call.seen] = min(call.end, first_seen.get(call.seen, inf))
-    kept, ends = [], []
-    for call in sorted(calls, key=lambda one: one.start):
-        end = call.end
-        if not call.is_known:
-            if call.kind is Kind.READ:
+        if not call.is_known and call.kind in (Kind.PUT, Kind.SWAP) and call.value in observers:
+            # With their own start times, all writes in a long backlog would be concurrent.
+            start = max(call.start, min(one.start for one in observers[call.value]))
+            windows.append(_Window(start, min(one.end for one in observers[call.value]), call))
+    return sorted(windows, key=lambda window: window.start)
+
+
+class _Search:
+    """A depth-first search for a valid order of the calls on one key."""
+
+    def __init__(self, calls: list[Call]) -> None:
+        self.steps = 0
+        self._windows = _windows(calls)
+        # Deletes with an unknown outcome are interchangeable, so it is enough to use the earliest first.
+        self._delete_starts = sorted(
+            call.start for call in calls if call.kind is Kind.DELETE and not call.is_known
+        )
+        self._observer_bits: dict[bytes, int] = {}
+        for number, (_, _, call) in enumerate(self._windows):
+            if call.is_known and call.seen is not None:
+                self._observer_bits[call.seen] = self._observer_bits.get(call.seen, 0) | 1 << number
+
+    def run(self, steps_max: int) -> bool | None:
+        """Return whether a valid order exists, or None after more than `steps_max` steps."""
+        if any(window.end <= window.start for window in self._windows):
+            return False  # a value was seen before its write began
+        stack = [_State((1 << len(self._windows)) - 1, None, 0)]
+        # A state that has failed also fails with fewer deletes left.
+        fewest_deletes: dict[tuple[int, bytes | None], int] = {}
+        while stack:
+            pending, value, deletes = state = stack.pop()
+            if not pending:
+                return True
+            if deletes < fewest_deletes.get((pending, value), inf):
+                fewest_deletes[pending, value] = deletes
+                stack += reversed(self._successors(state))
+                if self.steps > steps_max:
+                    return None
+        return False
+
+    def _successors(self, state: _State) -> list[_State]:
+        """Return the states that one more call can lead to, in the order in which to try them."""
+        pending, value, deletes = state
+        # An overwritten value never returns, so all calls that saw it must come first.
+        observers = 0 if value is None else pending & self._observer_bits.get(value, 0)
+        successors = []
+        ready, deadline = self._ready(pending)
+        self.steps += len(ready) + 1
+        for bit, call in ready:
+            fits, after = call.result(value)
+            if not fits:
                 continue
-            if call.kind is not Kind.DELETE:
-                if call.value not in first_seen:
-                    continue
-                end = first_seen[call.value]
-        kept.append(call)
-        ends.append(end)
-    return kept, ends
+            if call.is_known and after == value:
+                # The call changes nothing, so any valid order stays valid if the call is moved here.
+                return [_State(pending ^ bit, value, deletes)]
+            # An unknown swap has a window because its value was seen, so it cannot have failed.
+            if after != value and not observers & ~bit:
+                successors.append(_State(pending ^ bit, after, deletes))
+        has_delete = deletes < len(self._delete_starts) and self._delete_starts[deletes] < deadline
+        if has_delete and value is not None and not observers:
+            successors.append(_State(pending, None, deletes + 1))  # last, because a later call may need it
+        return successors
 
-
-class _Order:
-    """The start and end events of calls, as a linked list in time order. Removals can be undone."""
-
-    def __init__(self, starts: list[int], ends: list[float]) -> None:
-        events = [(float(start), 1, call) for call, start in enumerate(starts)]
-        events += [(end, 0, call) for call, end in enumerate(ends) if end != inf]
-        # If a value was seen before its write began, the write's end sorts before its start, and the search
-        # correctly finds no valid order.
-        events.sort()
-        count = len(events)
-        self._calls: list[int] = [call if is_start else -1 for _, is_start, call in events] + [-1]
-        self._start: list[int] = [0] * len(starts)
-        self._end: list[int | None] = [None] * len(starts)
-        for position, (_, is_start, call) in enumerate(events):
-            if is_start:
-                self._start[call] = position
-            else:
-                self._end[call] = position
-        self._next: list[int] = [*range(1, count + 1), count]
-        self._previous = list(range(-1, count))
-        self.first = 0
-
-    def call_at(self, position: int) -> int:
-        """Return the call that starts at `position`, or -1 if the event there is the end of a call."""
-        return self._calls[position]
-
-    def next(self, position: int) -> int:
-        return self._next[position]
-
-    def start_position(self, call: int) -> int:
-        return self._start[call]
-
-    def remove(self, call: int) -> None:
-        """Unlink the start and end events of a call."""
-        self._unlink(self._start[call])
-        end = self._end[call]
-        if end is not None:
-            self._unlink(end)
-
-    def restore(self, call: int) -> None:
-        """Undo the last `remove`."""
-        end = self._end[call]
-        if end is not None:
-            self._link(end)
-        self._link(self._start[call])
-
-    def _unlink(self, position: int) -> None:
-        before, after = self._previous[position], self._next[position]
-        if before < 0:
-            self.first = after
-        else:
-            self._next[before] = after
-        self._previous[after] = before
-
-    def _link(self, position: int) -> None:
-        before, after = self._previous[position], self._next[position]
-        if before < 0:
-            self.first = position
-        else:
-            self._next[before] = position
-        self._previous[after] = position
+    def _ready(self, pending: int) -> tuple[list[tuple[int, Call]], float]:
+        """Return the bit and call of each pending window that starts before the first end, and that end."""
+        ready, deadline = [], inf
+        while pending:
+            bit = pending & -pending
+            start, end, call = self._windows[bit.bit_length() - 1]
+            if start >= deadline:
+                break
+            ready.append((bit, call))
+            deadline = min(deadline, end)
+            pending ^= bit
+        return ready, deadline
