@@ -126,6 +126,17 @@ def test_concurrent_reads_of_different_unknown_writes_do_not_multiply_the_search
     assert_decided_quickly([*calls, call(Kind.PUT, 30, 31, value=b"last", seen=b"0")], b"last", b"0")
 
 
+def test_slow_reads_of_a_backlog_do_not_multiply_the_search() -> None:
+    """The slow reads allow any order of the writes, and the quick ones only the reverse order."""
+    calls = []
+    for number in range(12):
+        value = b"%d" % number
+        calls.append(call(Kind.PUT, number, inf, value=value))
+        calls.append(call(Kind.READ, 20 + number, 200 + number, seen=value))
+        calls.append(call(Kind.READ, 100 - 2 * number, 101 - 2 * number, seen=value))
+    assert_decided_quickly(calls, b"0", b"1")
+
+
 def test_unknown_deletes_between_unknown_writes_do_not_multiply_the_search() -> None:
     calls = [call(Kind.DELETE, number, inf) for number in range(100)]
     for number in range(200):
