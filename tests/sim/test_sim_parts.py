@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.clock import SimClock
@@ -187,6 +188,32 @@ def answer_of(backend: Any, bucket: int, name: str, arguments: list[Any]) -> Any
         start, end = sorted(arguments)
         return backend.floor(bucket, start, end)
     return getattr(backend, name)(bucket, *arguments)
+
+
+def test_unflushed_records_count_toward_the_quota_as_in_the_real_backend(tmp_path: Path) -> None:
+    def trends(backend: Any) -> list[tuple[int, ...]]:
+        """Return whether each step raises (1) or lowers (-1) the live size and the size for the quota."""
+        first, second = encode_revision(2), encode_revision(3)
+        steps = [
+            lambda: backend.put_record(first, bytes(100)),
+            backend.flush_sync,
+            lambda: backend.put_record(second, bytes(100)),
+            lambda: backend.delete(Bucket.KEY, first),
+            backend.flush_sync,
+        ]
+        result = []
+        for step in steps:
+            before = backend.live_bytes, backend.quota_bytes
+            step()
+            after = backend.live_bytes, backend.quota_bytes
+            result.append(tuple((new > old) - (new < old) for old, new in zip(before, after, strict=True)))
+        return result
+
+    real = Backend.open(tmp_path / "db", map_bytes=1 << 28)
+    try:
+        assert trends(memory_backend()) == trends(real) == [(1, 1), (0, 0), (1, 1), (0, 0), (-1, 0)]
+    finally:
+        real.close()
 
 
 def test_flushed_data_and_its_index_survive_a_crash() -> None:

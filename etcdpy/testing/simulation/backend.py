@@ -18,7 +18,7 @@ from etcdpy.storage.backend.checksums import record_crc, record_sum
 from etcdpy.storage.backend.committer import call_all, ignore
 from etcdpy.storage.backend.flush_schedule import INTERVAL_S, OPERATIONS_MAX, FlushSchedule
 from etcdpy.storage.backend.metrics import BackendMetrics
-from etcdpy.testing.simulation.database import Database, Tables, View
+from etcdpy.testing.simulation.database import Database, Tables, View, counted_bytes
 
 if TYPE_CHECKING:
     import random
@@ -98,6 +98,7 @@ class MemoryBackend(Tables):
         self.consistent_term = database.term
         self.digest = database.digest
         self._defragmentations = 0
+        self._peak_bytes = 0  # includes records that were compacted before their flush
         self._hidden: _View | None = None
         self._cold_disk: tuple[random.Random, CallLater] | None = None
         self._fetched_view: View | None = None  # shared by the fetches, because a view is a copy
@@ -229,7 +230,7 @@ class MemoryBackend(Tables):
             except DamagedRecord as error:
                 done(error)
                 return
-            self._database.peak_bytes = self._database.live_bytes
+            self._peak_bytes = self._database.peak_bytes = self._database.live_bytes
             done(self.failure)
 
         self._defragmentations += 1
@@ -241,14 +242,27 @@ class MemoryBackend(Tables):
 
     @property
     def quota_bytes(self) -> int:
-        return self._database.peak_bytes
+        self._peak_bytes = max(self._peak_bytes, self._database.peak_bytes, self.live_bytes)
+        return self._peak_bytes
 
     @property
     def live_bytes(self) -> int:
+        """The size of all records. As in the real backend, a removal counts only after its flush."""
+        size_bytes = self._database.live_bytes
+        for changes in (self._frozen[0] if self._frozen else [], self._changes):
+            records = {key: value for bucket, key, value in changes if bucket == _KEY}
+            size_bytes += sum(counted_bytes(key, value) for key, value in records.items())
+        return size_bytes
+
+    @property
+    def size_bytes(self) -> int:
+        return self._database.peak_bytes
+
+    @property
+    def size_in_use_bytes(self) -> int:
         return self._database.live_bytes
 
-    size_bytes = quota_bytes
-    size_in_use_bytes = defragmented_bytes = live_bytes
+    defragmented_bytes = size_in_use_bytes
 
     def keep_free(self, size_bytes: int) -> None:
         """Do nothing, because a simulated defragmentation needs no space for a copy."""

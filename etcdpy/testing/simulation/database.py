@@ -54,7 +54,8 @@ class Database:
         """Apply a batch of changes."""
         for bucket, key, value in changes:
             if bucket == _KEY:
-                self.live_bytes += _counted(key, value) - _counted(key, self.buckets[bucket].get(key))
+                old = self.buckets[bucket].get(key)
+                self.live_bytes += counted_bytes(key, value) - counted_bytes(key, old)
             if value is None:
                 self.buckets[bucket].pop(key, None)
             else:
@@ -64,7 +65,8 @@ class Database:
         self.peak_bytes = max(self.peak_bytes, self.live_bytes)
 
 
-def _counted(key: bytes, value: bytes | None) -> int:
+def counted_bytes(key: bytes, value: bytes | None) -> int:
+    """Return the size with which a record counts toward the quota, or 0 if there is no record."""
     return 0 if value is None else record_bytes(len(key) + len(value))
 
 
