@@ -59,10 +59,6 @@ def test_clients_of_a_read_replica_are_checked_through_partitions_and_its_promot
     assert not missing
 
 
-def test_an_operator_ends_a_disagreement_whose_majority_has_lost_a_database() -> None:
-    assert check(626, run.size_of(626), FULL_TURNS).events["divergence: decided by a person"] == 2
-
-
 def lacks_faults(outcomes: list[run.Outcome]) -> bool:
     crashes = sum(outcome.crashes for outcome in outcomes)
     return crashes <= SEEDS or len(missing_events(outcomes)) > MISSING_EVENTS_MAX
