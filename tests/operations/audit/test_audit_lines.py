@@ -246,9 +246,12 @@ def test_console_and_read_only_txn(tmp_path):
 
 
 def test_expired_lease_is_recorded_without_a_caller(tmp_path):
-    with audited(tmp_path) as member:
+    def attach_keys():
         member.client.call(pb.LeaseGrantRequest(ID=7, TTL=2))
-        member.client.call(pb.TxnRequest(success=[put(b"/a", lease=7), put(b"/b", lease=7)]))
+        return member.client.call(pb.TxnRequest(success=[put(b"/a", lease=7), put(b"/b", lease=7)]))
+
+    with audited(tmp_path) as member:
+        eventually(attach_keys)  # on a busy machine, the lease can expire between the two calls
         eventually(lambda: member.client.revision() == 3)
         assert member.lines()[-1] == {"op": "lease_expire", "lease": "7", **OK, "revision": 3, "deleted": 2}
 

@@ -113,9 +113,12 @@ def test_cancelled_write_is_recorded_when_it_commits_and_a_lost_one_is_unknown(t
                 )
                 propose(*held[0])
                 await wait_until(lambda: leader.member.state.store.revision == 2)
+                # An isolated leader soon steps down, so the request has to arrive first.
+                send(channel, WRITES["txn"])
+                await wait_until(lambda: len(held) == 2)
                 leader.api.propose = propose
                 isolate(servers, leader)
-                send(channel, WRITES["txn"])
+                propose(*held[1])
                 await wait_until(lambda: len(leader.member.inbox.pending))
                 leader.member.inbox.pending.expire(inf, lambda _: Timeout())
 
