@@ -16,6 +16,7 @@ from etcdpy.commands.ctl.main import ROOT, main
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.servers import Servers
+from tests.operations.backup.rolling_back import PATIENT
 
 pytestmark = pytest.mark.cluster
 
@@ -40,7 +41,8 @@ def client(server):
 @pytest.fixture
 def copier(server):
     """A mirror from `a/` to `b/` on one server, which allows fewer operations than the mirror expects."""
-    connection = open_client(parse(ROOT, [f"--endpoints={server.endpoint}", "make-mirror", "x"]).options)
+    arguments = [f"--endpoints={server.endpoint}", *PATIENT, "make-mirror", "x"]
+    connection = open_client(parse(ROOT, arguments).options)
     yield mirror.Mirror(connection, connection, (b"a/", b"b/"), 128)
     connection.close()
 
@@ -136,7 +138,7 @@ def test_roles_of_a_user_are_requested_together_and_printed_in_order(server, cli
 
     monkeypatch.setattr(CommandClient, "try_call", hold)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    assert main([f"--endpoints={server.endpoint}", "user", "get", "user", "--detail"]) == 0
+    assert main([f"--endpoints={server.endpoint}", *PATIENT, "user", "get", "user", "--detail"]) == 0
     lines = capfd.readouterr().out.splitlines()
     assert [line.removeprefix("Role ") for line in lines if line.startswith("Role ")] == roles
 
@@ -163,7 +165,6 @@ def test_rollback_finds_a_forbidden_key_by_bisection(monkeypatch):
 def test_watch_ends_at_a_response_above_the_limit(server, client, monkeypatch, capfd):
     revision = client.put("k", bytes(3000)).header.revision
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    assert main(
-        [f"--endpoints={server.endpoint}", "--max-recv-bytes=2000", "watch", "k", f"--rev={revision}"]
-    )
+    options = (f"--endpoints={server.endpoint}", *PATIENT, "--max-recv-bytes=2000")
+    assert main([*options, "watch", "k", f"--rev={revision}"])
     assert "received message larger than max" in capfd.readouterr().err
