@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.backend import Backend
+from tests.operations.doctor.stage import PATIENT
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster, local_revision
 from tests.support.waiting import eventually
@@ -55,7 +57,7 @@ def has_lost(member: ClusterMember) -> bool:
 
 def hashes(member: ClusterMember) -> list[str]:
     """Return the hashes in the output of the documented command."""
-    command = [sys.executable, "-m", "etcdpy.commands.ctl.main", f"--endpoints={member.endpoint}"]
+    command = [sys.executable, "-m", "etcdpy.commands.ctl.main", f"--endpoints={member.endpoint}", *PATIENT]
     done = subprocess.run(
         [*command, "endpoint", "hashkv", "--cluster"], capture_output=True, text=True, timeout=30, check=True
     )
@@ -68,7 +70,12 @@ def test_member_of_a_cluster_is_replaced(candidate: Kind, tmp_path: Path) -> Non
             client.put(b"kept")
         good, _, bad = cluster.members
         skip_a_put(cluster, bad)
-        assert has_lost(bad)
+        # It serves reads only until its first comparison, which may already be over.
+        with Client(bad.endpoint) as client:
+            eventually(
+                lambda: "differs from the majority" in str(client.outcome(pb.RangeRequest(key=b"lost")))
+            )
+            assert client.hash_kv().hash_revision == 2
         assert len(set(hashes(good))) == 2
 
         cluster.remove_member(bad)
