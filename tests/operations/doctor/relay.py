@@ -38,12 +38,13 @@ class Relay:
     def end_refused(self):
         """End the connections for which `delay_s` returns None now, instead of at their next bytes."""
 
-        def cancel():
+        async def cancel():
             for task, sender in self._senders.items():
                 if self.delay_s(sender) is None:
                     task.cancel()
 
-        self._loop.call_soon_threadsafe(cancel)
+        # Wait for the relay's thread, because the caller may soon change `delay_s` again.
+        asyncio.run_coroutine_threadsafe(cancel(), self._loop).result()
 
     async def _serve(self):
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
