@@ -58,7 +58,9 @@ def one_voter_and_a_replica(directory, leader_kind, replica_kind, *flags):
 @pytest.fixture(scope="module", params=LEADERS)
 def cluster(request, candidate, tmp_path_factory):
     kind = candidate if request.param == "etcdpy" else built_kind(request.param)
-    with one_voter_and_a_replica(tmp_path_factory.mktemp("replica"), kind, candidate) as running:
+    # A replica forgets a leader that has been silent for an election timeout, as on a stalled machine.
+    directory, patient = tmp_path_factory.mktemp("replica"), "--election-timeout=5000"
+    with one_voter_and_a_replica(directory, kind, candidate, patient) as running:
         yield running
 
 
