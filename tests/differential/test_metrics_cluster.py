@@ -39,7 +39,8 @@ pytestmark = pytest.mark.cluster
 
 LEADER, FOLLOWER, OTHER, LEARNER = "leader", "follower", "other", "learner"
 ROLES = (LEADER, FOLLOWER)
-FLAGS = ("--metrics=extensive", "--strict-reconfig-check=false")
+# A second election in either cluster would change its roles and counters.
+FLAGS = ("--metrics=extensive", "--strict-reconfig-check=false", "--election-timeout=5000")
 ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
 TIME_DEPENDENT = dict.fromkeys(
     (
