@@ -93,6 +93,8 @@ def fill_volume(server: Server, leave_bytes: int = 0) -> Path:
 @pytest.mark.external
 def test_a_single_member_that_fills_its_disk_refuses_writes_and_can_be_repaired(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
+        # A new member limits writes from the tick at which it logs this line, shortly after it is ready.
+        eventually(lambda: "enabled capabilities for version" in server.log)
         puts = [pb.PutRequest(key=b"%d" % number, value=bytes(1_000_000)) for number in range(100)]
         refused = [isinstance(client.outcome(put), Refusal) for put in puts]
         assert 15 < refused.index(True) < 30
