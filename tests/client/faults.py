@@ -25,8 +25,8 @@ from signal import SIGCONT, SIGSTOP
 from etcdpy.client import CompactedError, prefix
 from etcdpy.testing.ports import free_ports
 from tests.client.intermediaries import DELAY_S
-from tests.operations.doctor.relay import Relay
 from tests.support.programs import clean_environment
+from tests.support.relay import Relay
 from tests.support.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -14,9 +14,9 @@ from etcdpy.client import AsyncClient, Client
 from etcdpy.client.transport.routes import Routes
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
-from tests.operations.doctor.relay import Relay
 from tests.support.programs import reference_kind
 from tests.support.proxies import Gateway, GrpcProxy
+from tests.support.relay import Relay
 
 VIA = os.environ.get("ETCDPY_TEST_VIA", "")
 PROXIES = {"grpc-proxy": GrpcProxy, "gateway": Gateway}

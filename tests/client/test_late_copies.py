@@ -14,8 +14,8 @@ from etcdpy.commands.proxy.grpc import members
 from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 from etcdpy.config.logs.logger import Logger
 from etcdpy.testing.ports import free_ports
-from tests.operations.doctor.relay import Relay
 from tests.support.proxies import Gateway, GrpcProxy
+from tests.support.relay import Relay
 from tests.support.waiting import wait_until
 
 TTL_S = 600

@@ -20,9 +20,9 @@ from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
 from tests.client.loop_thread import connector
-from tests.operations.doctor.relay import Relay
 from tests.support.programs import old_kind, reference_program
 from tests.support.proxies import GrpcProxy
+from tests.support.relay import Relay
 from tests.support.waiting import eventually
 
 WAIT_S = 30
@@ -118,7 +118,7 @@ def test_list_does_not_mix_two_histories(candidate_servers, server, monkeypatch)
 
             async def call_then_switch(*args, **kwargs):
                 response = await call(*args, **kwargs)
-                relay._target_port = restored.port
+                relay.target_port = restored.port
                 server.kill()
                 return response
 

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 from etcdpy.client import AsyncClient, EtcdError
 from etcdpy.testing.cluster import MemberFailed
 from etcdpy.testing.ports import free_ports, keep_reserved
-from tests.faults.relay import HOST, Relay
+from tests.faults.relay import FaultyRelay
 from tests.support.quorum import MixedCluster
+from tests.support.relay import HOST
 
 if TYPE_CHECKING:
     import random
@@ -39,8 +40,8 @@ class Node:
     """A member and its relays. `direct` is a client that does not pass a relay."""
 
     member: ClusterMember
-    peer_relay: Relay
-    client_relay: Relay
+    peer_relay: FaultyRelay
+    client_relay: FaultyRelay
     direct: AsyncClient
     id: int = 0
 
@@ -69,8 +70,8 @@ class FaultyCluster(MixedCluster):
                 stack.enter_context(keep_reserved([*ports, member.client_port]))
                 node = Node(
                     member,
-                    Relay(ports[0], ports[1], "peer", rng, self.counts),
-                    Relay(ports[2], member.client_port, "client", rng, self.counts),
+                    FaultyRelay(ports[0], ports[1], "peer", rng, self.counts),
+                    FaultyRelay(ports[2], member.client_port, "client", rng, self.counts),
                     await stack.enter_async_context(AsyncClient(member.endpoint, timeout=5)),
                 )
                 stack.push_async_callback(node.peer_relay.close)

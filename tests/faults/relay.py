@@ -1,4 +1,4 @@
-"""A TCP relay on loopback that resets, refuses, delays and abandons connections, as its rules say.
+"""A relay that resets, refuses, delays and abandons connections, as its rules say.
 
 It never changes, repeats or reorders the bytes of a connection, so it does only what a real network can do.
 """
@@ -7,20 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
-import socket
-import struct
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING
+
+from tests.support.relay import HOST, SENDER, Relay, reset
 
 if TYPE_CHECKING:
     import random
     from collections import Counter
     from collections.abc import Iterator
 
-HOST = "127.0.0.1"
-SENDER = re.compile(rb"x-server-from: *([0-9a-f]+)", re.IGNORECASE)
 DELAYS_S = (0.02, 0.1, 0.3, 1.0, 2.5)
 # The longest is above the 5 s after which a member gives up a silent stream.
 HALF_OPEN_S = (0.5, 2.0, 6.0)
@@ -60,47 +57,27 @@ class _Connection:
 
     def reset(self) -> None:
         for writer in self.writers:
-            _reset(writer)
+            reset(writer)
 
 
-class Relay:
-    """Passes connections from `port` to `target_port`, and counts each fault as "`label`: fault"."""
+class FaultyRelay(Relay):
+    """Applies rules instead of `delay_s` and `rewrite`, and counts each fault as "`label`: fault"."""
 
     def __init__(self, port: int, target_port: int, label: str, rng: random.Random, counts: Counter[str]):
-        self.port, self._target_port = port, target_port
+        super().__init__(port, target_port)
         self._label, self._rng, self._counts = label, rng, counts
         self._rules: list[Rule] = []
         self._connections: set[_Connection] = set()
-        self._tasks: set[asyncio.Task[None]] = set()
-        # Not an `asyncio.Server`, which leaks a connection that it is accepting when it is closed.
-        self._listener: socket.socket | None = None
-
-    @property
-    def endpoint(self) -> str:
-        return f"{HOST}:{self.port}"
-
-    async def listen(self) -> None:
-        """Accept connections."""
-        if self._listener is None:
-            self._listener = socket.create_server((HOST, self.port))
-            self._listener.setblocking(False)
-            asyncio.get_running_loop().add_reader(self._listener, self._accept, self._listener)
 
     def refuse(self) -> None:
         """Close the port and reset its connections."""
-        if self._listener is not None:
-            asyncio.get_running_loop().remove_reader(self._listener)
-            self._listener.close()
-            self._listener = None
+        self._close_port()
         for connection in self._connections:
             connection.reset()
 
     async def close(self) -> None:
         self.refuse()
-        await asyncio.sleep(0)  # a task that has not started would leave its socket open
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await super().close()
 
     @contextlib.contextmanager
     def applying(self, rule: Rule) -> Iterator[None]:
@@ -115,29 +92,15 @@ class Relay:
             self._rules.remove(rule)
             rule.ended.set()
 
-    def _accept(self, listener: socket.socket) -> None:
-        try:
-            accepted, _ = listener.accept()
-        except (BlockingIOError, ConnectionAbortedError):
-            return
-        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        task = asyncio.create_task(self._serve(listener, accepted))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _serve(self, listener: socket.socket, accepted: socket.socket) -> None:
-        requests, caller = await asyncio.open_connection(sock=accepted)
-        if listener is not self._listener:
-            _reset(caller)
-            return
+    async def _pass_connection(self, requests: asyncio.StreamReader, caller: asyncio.StreamWriter) -> None:
         connection = _Connection([caller])
         self._connections.add(connection)
         try:
-            responses, target = await asyncio.open_connection(HOST, self._target_port)
+            responses, target = await asyncio.open_connection(HOST, self.target_port)
             connection.writers.append(target)
             await asyncio.gather(
-                self._copy(connection, requests, caller, target, is_request=True),
-                self._copy(connection, responses, target, caller, is_request=False),
+                self._copy_with_faults(connection, requests, caller, target, is_request=True),
+                self._copy_with_faults(connection, responses, target, caller, is_request=False),
             )
         except OSError:
             pass  # the target is down
@@ -145,7 +108,7 @@ class Relay:
             self._connections.remove(connection)
             connection.reset()
 
-    async def _copy(
+    async def _copy_with_faults(
         self,
         connection: _Connection,
         reader: asyncio.StreamReader,
@@ -172,7 +135,7 @@ class Relay:
                     return
         except OSError:
             if not connection.is_silent:
-                _reset(sink)
+                reset(sink)
         if not connection.is_silent:
             sink.close()
 
@@ -204,10 +167,10 @@ class Relay:
             self._count("half open")
             _write(sink, data[:size])
             if notified := self._rng.choice((source, sink, None)):
-                _reset(notified)
+                reset(notified)
             await asyncio.sleep(self._rng.choice(HALF_OPEN_S))
         else:
-            _reset(source)
+            reset(source)
             if action is Action.RESET_LATE:
                 self._count("delivered after a reset")
                 size = len(data)
@@ -228,12 +191,3 @@ class Relay:
 def _write(writer: asyncio.StreamWriter, data: bytes) -> None:
     if not writer.is_closing():
         writer.write(data)
-
-
-def _reset(writer: asyncio.StreamWriter) -> None:
-    """Close a connection with RST instead of FIN."""
-    if not writer.is_closing():
-        with contextlib.suppress(OSError):
-            linger = struct.pack("ii", 1, 0)
-            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
-        writer.transport.abort()

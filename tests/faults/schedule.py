@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client import EtcdError, rpcs
 from etcdpy.proto import rpc_pb2 as pb
-from tests.faults.relay import Action, Relay, Rule
+from tests.faults.relay import Action, FaultyRelay, Rule
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterable, Iterator
@@ -109,7 +109,11 @@ class Round:
     # Parts of scenarios.
 
     def _disturb(
-        self, relays: list[Relay], actions: Iterable[Action], request_chance: float, response_chance: float
+        self,
+        relays: list[FaultyRelay],
+        actions: Iterable[Action],
+        request_chance: float,
+        response_chance: float,
     ) -> None:
         for action in actions:
             self._details.append(f"{action.name} at {len(relays)} ports")

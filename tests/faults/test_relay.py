@@ -9,7 +9,8 @@ from collections import Counter
 import pytest
 
 from etcdpy.testing.ports import free_ports
-from tests.faults.relay import HOST, Action, Relay, Rule
+from tests.faults.relay import Action, FaultyRelay, Rule
+from tests.support.relay import HOST
 from tests.support.waiting import SECONDS_MAX, wait_until
 
 REQUEST = b"POST /raft HTTP/1.1\r\nX-Server-From: ab\r\n\r\n"
@@ -29,7 +30,7 @@ async def relayed_echo():
         received.append(seen)
 
     port, target_port = free_ports(2)
-    relay = Relay(port, target_port, "peer", random.Random(1), Counter())
+    relay = FaultyRelay(port, target_port, "peer", random.Random(1), Counter())
     async with await asyncio.start_server(echo, HOST, target_port):
         await relay.listen()
         try:

@@ -13,11 +13,11 @@ import pytest
 from etcdpy.api.peer.codec import MessageDecoder, MessageEncoder
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
-from tests.operations.doctor.relay import Relay
 from tests.operations.doctor.stage import RelayedCluster
 from tests.support.client import Client, Refusal
 from tests.support.programs import Kind, old_kind
 from tests.support.quorum import local_revision
+from tests.support.relay import Relay
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
@@ -63,14 +63,14 @@ class DelayingRelay(Relay):
         write_chunk(self._stream, ENCODER.encode(message))
         self.passed.append(message)
 
-    async def _accept(self, reader, writer):
+    async def _pass_connection(self, reader, writer):
         with contextlib.suppress(OSError, EOFError, asyncio.CancelledError), contextlib.closing(writer):
             head = await reader.readuntil(b"\r\n\r\n")
             if b"/raft/stream/msgapp/" in head:
                 # Without this stream, appends use the other one and cannot overtake its messages.
                 await reader.read()
                 return
-            responses, target = await asyncio.open_connection("127.0.0.1", self._target_port)
+            responses, target = await asyncio.open_connection("127.0.0.1", self.target_port)
             with contextlib.closing(target):
                 if b"/raft/stream/message/" in head:
                     target.write(head)
@@ -103,7 +103,7 @@ def cluster(tmp_path, candidate):
     cluster = RelayedCluster(tmp_path, [*kinds, candidate], ["--unsafe-no-fsync"])
     with contextlib.ExitStack() as stack:
         for name, relay in cluster.relays.items():
-            cluster.relays[name] = stack.enter_context(DelayingRelay(relay.port, relay._target_port))
+            cluster.relays[name] = stack.enter_context(DelayingRelay(relay.port, relay.target_port))
         stack.enter_context(cluster)
         leader = cluster.members[0]
         eventually(lambda: cluster.move_leader(leader) is None)

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING, Self
 
 from etcdpy.testing.ports import free_ports
-from tests.operations.doctor.relay import Relay
+from tests.support.relay import Relay
 from tests.support.server import Server
 
 if TYPE_CHECKING:

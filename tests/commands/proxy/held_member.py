@@ -8,9 +8,9 @@ import grpc
 from etcdpy.client import rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.operations.doctor.relay import Relay
 from tests.support.client import OPTIONS, Client
 from tests.support.proxies import GrpcProxy
+from tests.support.relay import Relay
 from tests.support.scrape import fetch, parse, scrape
 from tests.support.server import Server
 

@@ -12,11 +12,11 @@ from dataclasses import replace
 from etcdpy.client import Client
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.ports import free_ports
-from tests.operations.doctor.relay import Relay
 from tests.support.console import enable_auth
 from tests.support.pki import Authority
 from tests.support.programs import without_self_maintenance
 from tests.support.quorum import MixedCluster
+from tests.support.relay import Relay
 from tests.support.server import Server
 from tests.support.waiting import eventually
 

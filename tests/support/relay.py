@@ -1,14 +1,21 @@
 """A TCP relay on loopback that delays, refuses or rewrites what passes between a client and a member."""
 
 import asyncio
+import contextlib
 import re
+import socket
+import struct
 import threading
 
-SENDER = re.compile(rb"x-server-from: *(\w+)", re.IGNORECASE)
+HOST = "127.0.0.1"
+SENDER = re.compile(rb"x-server-from: *([0-9a-f]+)", re.IGNORECASE)
 
 
 class Relay:
-    """Passes connections from one port to another, in a thread. A context manager.
+    """Passes connections from `port` to `target_port`.
+
+    As a context manager, it runs in a thread. In a running event loop, call `listen` and `close` instead.
+    A subclass can override `_pass_connection` to treat the bytes differently.
 
     Attributes:
         delay_s: returns the delay in each direction, or None to end the connection. It receives the id of
@@ -18,22 +25,53 @@ class Relay:
     """
 
     def __init__(self, port, target_port):
-        self.port, self._target_port = port, target_port
+        self.port, self.target_port = port, target_port
         self.delay_s = lambda sender: 0
         self.rewrite = bytes
         self.received = bytearray()
-        self._is_listening = threading.Event()
         self._senders = {}  # by the task of a connection
+        self._tasks = set()
+        # Not an `asyncio.Server`, which leaks a connection that it is accepting when it is closed.
+        self._listener = None
+
+    @property
+    def endpoint(self):
+        return f"{HOST}:{self.port}"
 
     def __enter__(self):
-        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
+        is_listening = threading.Event()
+
+        async def run():
+            self._stop = asyncio.Event()
+            await self.listen()
+            is_listening.set()
+            await self._stop.wait()
+            await self.close()
+
+        self._thread = threading.Thread(target=lambda: asyncio.run(run()))
         self._thread.start()
-        assert self._is_listening.wait(30)
+        assert is_listening.wait(30)
         return self
 
     def __exit__(self, *_):
         self._loop.call_soon_threadsafe(self._stop.set)
         self._thread.join()
+
+    async def listen(self):
+        """Accept connections."""
+        if self._listener is None:
+            self._loop = asyncio.get_running_loop()
+            self._listener = socket.create_server((HOST, self.port))
+            self._listener.setblocking(False)
+            self._loop.add_reader(self._listener, self._accept, self._listener)
+
+    async def close(self):
+        """Close the port and end its connections."""
+        self._close_port()
+        await asyncio.sleep(0)  # a task that has not started would leave its socket open
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def end_refused(self):
         """End the connections for which `delay_s` returns None now, instead of at their next bytes."""
@@ -46,14 +84,30 @@ class Relay:
         # Wait for the relay's thread, because the caller may soon change `delay_s` again.
         asyncio.run_coroutine_threadsafe(cancel(), self._loop).result()
 
-    async def _serve(self):
-        self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
-        server = await asyncio.start_server(self._accept, "127.0.0.1", self.port)
-        self._is_listening.set()
-        await self._stop.wait()
-        server.close()
+    def _close_port(self):
+        if self._listener is not None:
+            self._loop.remove_reader(self._listener)
+            self._listener.close()
+            self._listener = None
 
-    async def _accept(self, reader, writer):
+    def _accept(self, listener):
+        try:
+            accepted, _ = listener.accept()
+        except (BlockingIOError, ConnectionAbortedError):
+            return
+        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        task = asyncio.create_task(self._serve(listener, accepted))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _serve(self, listener, accepted):
+        reader, writer = await asyncio.open_connection(sock=accepted)
+        if listener is self._listener:
+            await self._pass_connection(reader, writer)
+        else:
+            reset(writer)
+
+    async def _pass_connection(self, reader, writer):
         writers = [writer]
         try:
             first = await reader.read(1 << 16)
@@ -61,7 +115,7 @@ class Relay:
             if self.delay_s(sender) is None:
                 return
             self._senders[asyncio.current_task()] = sender
-            responses, target = await asyncio.open_connection("127.0.0.1", self._target_port)
+            responses, target = await asyncio.open_connection(HOST, self.target_port)
             writers.append(target)
             await asyncio.gather(
                 self._copy(first, reader, target, sender, self._record),
@@ -98,3 +152,12 @@ class Relay:
             writer.close()
 
         await asyncio.gather(read(), write())
+
+
+def reset(writer):
+    """Close a connection with RST instead of FIN."""
+    if not writer.is_closing():
+        with contextlib.suppress(OSError):
+            linger = struct.pack("ii", 1, 0)
+            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        writer.transport.abort()
