@@ -20,7 +20,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.load import Journal, Load
-from tests.support.model import Change, KeyBucket, change_of
+from tests.support.model import Change, StoreModel, change_of
 from tests.support.server import Server
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class CrashTest:
         self._seed = seed
         self._random = random.Random(seed)
         self._journal = Journal()
-        self._model = KeyBucket()
+        self._model = StoreModel()
 
     def round(self, number: int) -> None:
         load = Load(
@@ -117,7 +117,7 @@ class CrashTest:
     def _check_keys(self, client: Client) -> None:
         kvs = client.range(b"\x00", b"\x00").kvs
         found = [(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease) for kv in kvs]
-        assert found == [tuple(self._model.live[key]) for key in sorted(self._model.live)]
+        assert found == self._model.range()
 
     def _check_leases(self, client: Client) -> None:
         answer = client.ask(pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
@@ -127,7 +127,7 @@ class CrashTest:
         assert found <= certain | self._journal.leases_uncertain, (
             "a lease that was not granted, or was revoked"
         )
-        attached = {kv.lease for kv in self._model.live.values()} - {0}
+        attached = {kv.lease for kv in self._model.range()} - {0}
         assert attached <= found, "a key outlived its lease"
         self._journal.leases_granted = found
         self._journal.leases_uncertain = set()

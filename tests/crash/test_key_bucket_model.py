@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.model import KeyBucket
+from tests.support.model import StoreModel
 
 if TYPE_CHECKING:
     from tests.support.client import Client
@@ -22,7 +22,7 @@ HASH_AFTER_COMPACTION_AT_THE_DELETION = 2007788419
 
 
 def test_the_model_has_the_known_hashes() -> None:
-    model = KeyBucket()
+    model = StoreModel()
     assert model.hash_at(1) == EMPTY_HASH
     for request, expected in STEPS:
         model.apply(request)
@@ -43,6 +43,6 @@ def test_both_servers_have_the_known_hashes(either_client: Client) -> None:
 
 def test_negative_lease_takes_ten_bytes() -> None:
     """A client may choose any lease number, and the hash covers its encoding."""
-    model = KeyBucket()
+    model = StoreModel()
     model.apply(pb.PutRequest(key=b"k", lease=-1))
-    assert model.records[0].value == bytes.fromhex("0a016b10021802200130ffffffffffffffffff01")
+    assert list(model.records().values()) == [bytes.fromhex("0a016b10021802200130ffffffffffffffffff01")]

@@ -1,4 +1,4 @@
-"""Fakes for tests of the services: a member without raft, a simple model of the store, and a recording call.
+"""Fakes for tests of the services: a member without raft, a store without a database, and a recording call.
 
 `FakeMember` has the real store, watch hub and lessor, and applies proposals immediately.
 """
@@ -41,6 +41,7 @@ from etcdpy.state.mvcc import Compacted, Event, FutureRevision, MvccError, Store
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage.backend import Backend
 from tests.support.applying import apply_delete_range, apply_txn, execute_put
+from tests.support.model import StoreModel
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -55,12 +56,6 @@ class ModelRange:
     kvs: list[bytes]
     count: int
     revision: int
-
-
-def is_in_range(key: bytes, start: bytes, range_end: bytes) -> bool:
-    if not range_end:
-        return key == start
-    return start <= key and (range_end == b"\0" or key < range_end)
 
 
 class ModelReader:
@@ -119,19 +114,18 @@ def read_range(store: Any, request: pb.RangeRequest) -> RangeContent:
 
 
 class ModelStore:
-    """A simple model of the store that keeps all keys of each revision.
-
-    It is also its own write transaction.
-    """
+    """Gives `StoreModel` the interface of the store. It is also its own write transaction."""
 
     def __init__(self) -> None:
-        self.states: dict[int, dict[bytes, KeyValue]] = {1: {}}
-        self.committed_revision = 1
-        self.compact_revision = -1
+        self._model = StoreModel()
 
     @property
     def revision(self) -> int:
-        return max(self.states)
+        return self._model.revision + bool(self._model.uncommitted)
+
+    @property
+    def compact_revision(self) -> int:
+        return self._model.compact_revision
 
     def range(
         self,
@@ -141,63 +135,48 @@ class ModelStore:
         revision: int = 0,
         count_only: bool = False,
     ) -> ModelRange:
-        if revision > self.committed_revision:
+        if revision > self._model.revision:
             raise FutureRevision
         if 0 < revision < self.compact_revision:
             raise Compacted
-        state = self.states[revision if revision > 0 else self.revision]
-        kvs = [state[name] for name in sorted(state) if is_in_range(name, key, range_end)]
-        count = len(kvs)
-        if count_only:
-            kvs = []
-        return ModelRange([kv.SerializeToString() for kv in kvs], count, self.revision)
+        found = self._model.range(key, range_end, revision if revision > 0 else None)
+        return ModelRange([] if count_only else [kv.encode() for kv in found], len(found), self.revision)
 
     def open_range(self, request: pb.RangeRequest) -> ModelReader:
         return ModelReader(self.range(request.key, request.range_end, revision=request.revision), request)
 
     def begin(self) -> ModelStore:
-        assert self.committed_revision == self.revision
+        assert not self._model.uncommitted
         return self
 
     def end(self) -> None:
-        self.committed_revision = self.revision
+        self._model.commit()
 
     def finish_checks(self) -> None:
         """Do nothing: the model has no metrics."""
 
     def current(self, key: bytes) -> KeyValue | None:
-        return self.states[self.revision].get(key)
+        kv = self._model.get(key)
+        return None if kv is None else KeyValue(**kv._asdict())
 
     def get(self, key: bytes) -> bytes | None:
-        kv = self.states[self.revision].get(key)
-        return None if kv is None else kv.SerializeToString()
+        kv = self._model.get(key)
+        return None if kv is None else kv.encode()
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
-        state, revision = self._next()
-        before = state.get(key)
-        kv = KeyValue(key=key, value=value, lease=lease, mod_revision=revision)
-        kv.create_revision = before.create_revision if before is not None else revision
-        kv.version = before.version + 1 if before is not None else 1
-        state[key] = kv
+        self._model.put(key, value, lease)
 
     def deleting(self, key: bytes, range_end: bytes, with_values: bool):
-        for name in sorted(self.states[self.revision]):
-            if is_in_range(name, key, range_end):
-                kv = self._next()[0].pop(name)
-                yield name, kv.SerializeToString() if with_values else b""
-
-    def _next(self) -> tuple[dict[bytes, KeyValue], int]:
-        revision = self.committed_revision + 1
-        if revision not in self.states:
-            self.states[revision] = dict(self.states[self.committed_revision])
-        return self.states[revision], revision
+        for kv in self._model.range(key, range_end):
+            self._model.delete(kv.key)
+            yield kv.key, kv.encode() if with_values else b""
 
     def compact(self, revision: int) -> None:
         if revision <= self.compact_revision:
             raise Compacted
         if revision > self.revision:
             raise FutureRevision
-        self.compact_revision = revision
+        self._model.compact_revision = revision
 
 
 def without_value(kv: KeyValue, with_lease: bool) -> KeyValue:

@@ -1,17 +1,15 @@
-"""The store compared with a model that has a list of changes for each key.
+"""The store compared with the model in `tests.support.model`.
 
 The machine writes, compacts, flushes and crashes. After a crash it opens the database again and replays the
 lost operations as the log would. Every revision that is not compacted must always read the same.
 """
 
 from contextlib import closing
-from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from google_crc32c import extend
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -22,6 +20,7 @@ from etcdpy.state.mvcc import Compacted, FutureRevision, KeyMeta, Store
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage.backend import Backend, Bucket
 from tests.support.groups import examples
+from tests.support.model import StoreModel, is_in_range
 from tests.support.store_rows import comparable
 
 LONG = b"k" * 480
@@ -50,103 +49,6 @@ DELETE_OP = st.tuples(st.just("delete"), KEYS, RANGE_ENDS)
 # Creating hundreds of databases on a busy disk takes minutes.
 MEMORY = next((path for path in ("/dev/shm",) if Path(path).is_dir()), None)
 
-Change = tuple[int, int, KeyValue | None]
-
-
-def in_range(key: bytes, start: bytes, end: bytes) -> bool:
-    if not end:
-        return key == start
-    return key >= start and (end == b"\x00" or key < end)
-
-
-def encode(main: int, sub: int) -> bytes:
-    return main.to_bytes(8, "big") + b"_" + sub.to_bytes(8, "big")
-
-
-@dataclass
-class Model:
-    """All changes of all keys."""
-
-    revision: int = 1
-    compacted: int = -1
-
-    def __post_init__(self) -> None:
-        self.changes: dict[bytes, list[Change]] = {}
-
-    def at(self, key: bytes, revision: int) -> KeyValue | None:
-        past = [kv for main, _, kv in self.changes.get(key, []) if main <= revision]
-        return past[-1] if past else None
-
-    def live(self, start: bytes, end: bytes, revision: int) -> list[KeyValue]:
-        found = [self.at(key, revision) for key in sorted(self.changes) if in_range(key, start, end)]
-        return [kv for kv in found if kv is not None]
-
-    def txn(self, operations: list[tuple]) -> int:
-        """Apply one transaction and return the number of changes."""
-        main, sub = self.revision + 1, 0
-        for operation in operations:
-            if operation[0] == "put":
-                _, key, value, lease = operation
-                old = self.at(key, main)
-                kv = KeyValue(
-                    key=key, create_revision=main, mod_revision=main, version=1, value=value, lease=lease
-                )
-                if old is not None:
-                    kv.create_revision, kv.version = old.create_revision, old.version + 1
-                self.changes.setdefault(key, []).append((main, sub, kv))
-                sub += 1
-            else:
-                for kv in self.live(operation[1], operation[2], main):
-                    self.changes[kv.key].append((main, sub, None))
-                    sub += 1
-        self.revision += sub > 0
-        return sub
-
-    def records(self) -> dict[bytes, bytes]:
-        """Return the KEY bucket after the last compaction has finished."""
-        rows = {}
-        for key, changes in self.changes.items():
-            past = [change for change in changes if change[0] <= self.compacted]
-            for main, sub, kv in past[-1:]:
-                if kv is not None or main == self.compacted:
-                    rows.update([record(key, main, sub, kv)])
-            rows.update(record(key, *change) for change in changes[len(past) :])
-        return rows
-
-
-def record(key: bytes, main: int, sub: int, kv: KeyValue | None) -> tuple[bytes, bytes]:
-    if kv is None:
-        return encode(main, sub) + b"t", KeyValue(key=key).SerializeToString()
-    return encode(main, sub), kv.SerializeToString()
-
-
-def reference_hash(rows: list[tuple[bytes, bytes]], revision: int, compacted: int) -> int:
-    """Compute HashKV by etcd's definition, from generations of revisions."""
-    generations: dict[bytes, list[list[bytes]]] = {}
-    for key, data in rows:
-        lives = generations.setdefault(KeyValue.FromString(data).key, [[]])
-        lives[-1].append(key[:17])
-        if len(key) == 18:
-            lives.append([])
-    keep = set()
-    for lives in generations.values():
-        for number, life in enumerate(lives):
-            last = number == len(lives) - 1
-            if last or int.from_bytes(life[-1][:8], "big") >= revision:
-                past = [rev for rev in life if int.from_bytes(rev[:8], "big") <= revision]
-                if past and (last or past[-1] != life[-1]):
-                    keep.add(past[-1])
-                break
-    value = extend(0, b"key")
-    for key, data in rows:
-        main = int.from_bytes(key[:8], "big")
-        if main > revision or (main <= compacted and keep and key[:17] not in keep):
-            continue
-        if main == compacted and len(key) == 18:
-            continue
-        value = extend(extend(value, key), data)
-    return value
-
 
 class StoreMachine(RuleBasedStateMachine):
     """Random operations on one store."""
@@ -156,7 +58,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.directory = TemporaryDirectory(dir=MEMORY)
         self.path = Path(self.directory.name) / "db"
         self.log: list[tuple] = []
-        self.model = Model()
+        self.model = StoreModel()
         self.open()
 
     def open(self) -> None:
@@ -185,12 +87,14 @@ class StoreMachine(RuleBasedStateMachine):
             if operation[0] == "put" and operation[1] not in seen:
                 seen.add(operation[1])
                 allowed.append(operation)
-            elif operation[0] == "delete" and not any(in_range(key, *operation[1:]) for key in seen):
+            elif operation[0] == "delete" and not any(is_in_range(key, *operation[1:]) for key in seen):
                 allowed.append(operation)
         self.log.append(("txn", allowed))
         events = self.apply_txn(allowed)
         before = self.model.revision
-        assert self.model.txn(allowed) == len(events)
+        for name, *arguments in allowed:
+            getattr(self.model, name)(*arguments)
+        assert len(self.model.commit()) == len(events)
         self.check_events(events, before)
 
     def apply_txn(self, operations: list[tuple]) -> list:
@@ -210,31 +114,31 @@ class StoreMachine(RuleBasedStateMachine):
     def check_events(self, events: list, before: int) -> None:
         for event in events:
             key = KeyValue.FromString(event.kv).key
-            old, new = self.model.at(key, before), self.model.at(key, before + 1)
+            old, new = self.model.get(key, before), self.model.get(key, before + 1)
             assert event.key == key
             assert event.mod_revision == before + 1
             if event.type == 0 and new is not None:
-                assert event.kv == new.SerializeToString()
+                assert event.kv == new.encode()
                 assert event.lease == new.lease
                 assert event.create == (new.create_revision == before + 1)
             previous = self.store.previous(event)
-            if not event.create and old is not None and self.model.compacted <= before:
-                assert previous == old.SerializeToString()
+            if not event.create and old is not None and self.model.compact_revision <= before:
+                assert previous == old.encode()
 
     @rule(data=st.data(), steps=st.integers(0, 4))
     def compact(self, data: st.DataObject, steps: int) -> None:
-        revision = data.draw(st.integers(self.model.compacted, self.model.revision + 1))
+        revision = data.draw(st.integers(self.model.compact_revision, self.model.revision + 1))
         if revision > self.model.revision:
             with pytest.raises(FutureRevision):
                 self.store.compact(revision)
-        elif revision <= self.model.compacted:
+        elif revision <= self.model.compact_revision:
             with pytest.raises(Compacted):
                 self.store.compact(revision)
         else:
             self.log.append(("compact", revision))
             self.store.compact(revision)
             self.backend.set_consistent(len(self.log), 1)
-            self.model.compacted = revision
+            self.model.compact_revision = revision
             for _ in range(steps):
                 self.store.compactor.step(2)
 
@@ -243,7 +147,7 @@ class StoreMachine(RuleBasedStateMachine):
         while self.store.compactor.step(3):
             pass
         assert not self.store.compactor.is_pending
-        assert self.store.compactor.finished_revision == self.model.compacted
+        assert self.store.compactor.finished_revision == self.model.compact_revision
         assert dict(self.backend.items(Bucket.KEY)) == self.model.records()
         self.check_import()
 
@@ -283,14 +187,14 @@ class StoreMachine(RuleBasedStateMachine):
     def read(self, key: bytes, range_end: bytes, limit: int, data: st.DataObject) -> None:
         revision = data.draw(st.integers(-1, self.model.revision))
         at = revision if revision > 0 else self.model.revision
-        if at < self.model.compacted:
+        if at < self.model.compact_revision:
             with pytest.raises(Compacted):
                 self.store.range(key, range_end, revision=revision)
             return
-        everything = self.model.live(key, range_end, at)
+        everything = self.model.range(key, range_end, at)
         expected = everything[:limit] if limit else everything
         result = self.store.range(key, range_end, revision=revision, limit=limit)
-        assert result.kvs == [kv.SerializeToString() for kv in expected]
+        assert result.kvs == [kv.encode() for kv in expected]
         request = RangeRequest(key=key, range_end=range_end, revision=revision, limit=limit, keys_only=True)
         with closing(self.store.open_range(request)) as reader:
             metas = [meta for _, meta in reader.read_metas()]
@@ -312,22 +216,22 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(key=KEYS)
     def read_one(self, key: bytes) -> None:
-        kv = self.model.at(key, self.model.revision)
-        assert self.store.get(key) == (None if kv is None else kv.SerializeToString())
+        kv = self.model.get(key, self.model.revision)
+        assert self.store.get(key) == (None if kv is None else kv.encode())
         meta = self.store.current(key)
         assert (meta is None) == (kv is None)
         if kv is not None:
             assert meta == KeyMeta(kv.create_revision, kv.mod_revision, kv.version, kv.lease)
-        for revision in range(max(self.model.compacted, 1), self.model.revision + 1):
-            past = self.model.at(key, revision)
-            assert self.store.get_at(key, revision) == (None if past is None else past.SerializeToString())
+        for revision in range(max(self.model.compact_revision, 1), self.model.revision + 1):
+            past = self.model.get(key, revision)
+            assert self.store.get_at(key, revision) == (None if past is None else past.encode())
 
     @rule(key=KEYS, limit=st.integers(1, 3))
     def versions(self, key: bytes, limit: int) -> None:
-        compacted = self.model.compacted
-        mains = {main for main, _, _ in self.model.changes.get(key, []) if main > compacted}
-        expected = [(main, self.model.at(key, main)) for main in sorted(mains, reverse=True)]
-        oldest = self.model.at(key, compacted)
+        compacted = self.model.compact_revision
+        mains = {one.mod_revision for one in self.model.changes_of(key) if one.mod_revision > compacted}
+        expected = [(main, self.model.get(key, main)) for main in sorted(mains, reverse=True)]
+        oldest = self.model.get(key, compacted)
         if oldest is not None:
             expected.append((compacted, oldest))
         found: list[tuple[int, KeyMeta | None]] = []
@@ -343,11 +247,11 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def watch(self, data: st.DataObject) -> None:
-        start = data.draw(st.integers(max(self.model.compacted, 0) + 1, self.model.revision + 1))
+        start = data.draw(st.integers(max(self.model.compact_revision, 0) + 1, self.model.revision + 1))
         expected = [
-            (main, sub, key)
-            for key, changes in self.model.changes.items()
-            for main, sub, _ in changes
+            (main, sub, change.key)
+            for main, changes in self.model.changes.items()
+            for sub, change in enumerate(changes)
             if main >= start
         ]
         found = [
@@ -357,36 +261,35 @@ class StoreMachine(RuleBasedStateMachine):
             )
             for sub, event in enumerate(events)
         ]
-        assert found == sorted(expected)
+        assert found == expected
 
     @rule(data=st.data())
     def hash(self, data: st.DataObject) -> None:
-        revision = data.draw(st.integers(max(self.model.compacted, 1), self.model.revision))
-        for changes in self.model.changes.values():
-            # etcd's rule leaves out a key that was deleted and put in one revision; ours includes it.
-            if [main for main, _, _ in changes].count(revision) > 1:
-                return
+        revision = data.draw(st.integers(max(self.model.compact_revision, 1), self.model.revision))
+        keys = [change.key for change in self.model.changes.get(revision, [])]
+        # etcd's rule leaves out a key that was deleted and put in one revision; ours includes it.
+        if len(set(keys)) < len(keys):
+            return
         found = self.store.hash_kv(revision)
-        if found.compact_revision == self.model.compacted:
-            rows = list(self.backend.items(Bucket.KEY))
-            assert found.hash == reference_hash(rows, revision, self.model.compacted)
+        if found.compact_revision == self.model.compact_revision:
+            assert found.hash == self.model.hash_at(revision, self.backend.items(Bucket.KEY))
         assert found.revision == revision
 
     @invariant()
     def numbers(self) -> None:
         assert self.store.revision == self.model.revision
-        assert self.store.compact_revision == self.model.compacted
+        assert self.store.compact_revision == self.model.compact_revision
 
     @invariant()
     def counts(self) -> None:
-        live = self.model.live(b"\x00", b"\x00", self.model.revision)
+        live = self.model.range()
         assert self.store.counts.total == len(live)
         # Only the first segment may be empty.
         assert self.store.counts.segments <= len(live) + 1
 
     @invariant()
     def attachments(self) -> None:
-        live = self.model.live(b"\x00", b"\x00", self.model.revision)
+        live = self.model.range()
         assert sorted(self.store.attached_leases()) == sorted((kv.lease, kv.key) for kv in live if kv.lease)
 
 
