@@ -1,6 +1,6 @@
 """Runs client processes on three members while members, connections and the clients themselves fail.
 
-    with FaultyCluster(servers, seed) as stage:
+    with WorkerStage(servers, seed) as stage:
         stage.start_client("tests.client.some_worker", "argument")
         stage.run_faults(FAULTS, wait_for_progress)
         stage.stop_clients()
@@ -38,7 +38,7 @@ CUT_S = 0.5
 WAIT_S_MAX = 90.0
 
 
-class FaultyCluster:
+class WorkerStage:
     """Three members, client processes that reach them through relays, and a record of all changes.
 
     Attributes:

@@ -1,4 +1,4 @@
-"""A worker for `faults.FaultyCluster`. Jobs named `bad-N` always fail, and all fail while a file exists.
+"""A worker for `faults.WorkerStage`. Jobs named `bad-N` always fail, and all fail while a file exists.
 
 Arguments: the endpoints, `sync` or `asyncio`, that file, the last delivery of a job that the file can fail,
 the number of workers, and the queue's options as JSON. It prints the class of each exception.

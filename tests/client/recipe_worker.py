@@ -1,4 +1,4 @@
-"""A client for `faults.FaultyCluster` that uses all recipes at once, with threads or with asyncio.
+"""A client for `faults.WorkerStage` that uses all recipes at once, with threads or with asyncio.
 
 It never asks whether it is still a holder, so only the conditions of its writes protect the store.
 Arguments: the endpoints, `sync` or `asyncio`, the semaphore's limit, and optionally a defect from `DEFECTS`.

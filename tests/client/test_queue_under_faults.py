@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from etcdpy.client import prefix
-from tests.client.faults import TTL_S, FaultyCluster
+from tests.client.faults import TTL_S, WorkerStage
 from tests.support.waiting import eventually
 
 WAIT_S = 240
@@ -35,7 +35,7 @@ def run_jobs(servers, directory, *, count, processes, deliveries, outage, rounds
     bad = [job.encode() for job in jobs if job.startswith("bad")]
     faults = ["kill_leader", "kill_client"] * rounds
     flag = directory / "outage"
-    with FaultyCluster(servers) as stage:
+    with WorkerStage(servers) as stage:
         queue = stage.client.queue("jobs")
 
         def wait_for_results(number):

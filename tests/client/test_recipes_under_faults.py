@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from etcdpy.client import op, prefix
-from tests.client.faults import FAULTS, WAIT_S_MAX, FaultyCluster
+from tests.client.faults import FAULTS, WAIT_S_MAX, WorkerStage
 from tests.client.recipe_worker import DEFECTS
 from tests.support.waiting import eventually
 
@@ -62,7 +62,7 @@ def check_queue(history, acknowledged):
 
 
 def run_recipes(servers, faults, seed=1, defect=(), served_within_s=WAIT_S_MAX):
-    with FaultyCluster(servers, seed) as stage:
+    with WorkerStage(servers, seed) as stage:
 
         def wait_for_progress():
             start = len(stage.events)

@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from tests.client.faults import FAULTS, WAIT_S_MAX, FaultyCluster
+from tests.client.faults import FAULTS, WAIT_S_MAX, WorkerStage
 from tests.support.waiting import eventually
 
 KINDS = ("sync", "asyncio", "sync")
@@ -28,7 +28,7 @@ def states_of(history):
 
 
 def run(servers, seed, kinds, faults):
-    with FaultyCluster(servers, seed) as stage:
+    with WorkerStage(servers, seed) as stage:
 
         def count_own_writes():
             return Counter(

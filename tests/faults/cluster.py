@@ -14,7 +14,6 @@ from etcdpy.testing.cluster import MemberFailed
 from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.faults.relay import FaultyRelay
 from tests.support.quorum import MixedCluster
-from tests.support.relay import HOST
 
 if TYPE_CHECKING:
     import random
@@ -57,7 +56,7 @@ class FaultyCluster(MixedCluster):
         super().__init__(directory, kinds)
         self.nodes: list[Node] = []
         self.counts: Counter[str] = Counter()
-        self._peer_listen_ports = {member.name: free_ports(1)[0] for member in self.members}
+        self.peer_listen_ports = {member.name: free_ports(1)[0] for member in self.members}
 
     @contextlib.asynccontextmanager
     async def serving(self, rng: random.Random) -> AsyncIterator[None]:
@@ -66,7 +65,7 @@ class FaultyCluster(MixedCluster):
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self.stop)
             for member in self.members:
-                ports = (member.peer_port, self._peer_listen_ports[member.name], *free_ports(1))
+                ports = (member.peer_port, self.peer_listen_ports[member.name], *free_ports(1))
                 stack.enter_context(keep_reserved([*ports, member.client_port]))
                 node = Node(
                     member,
@@ -81,8 +80,7 @@ class FaultyCluster(MixedCluster):
             yield
 
     def _arguments(self, member: ClusterMember) -> list[str]:
-        arguments = [one for one in super()._arguments(member) if not one.startswith("--listen-peer-urls")]
-        arguments.append(f"--listen-peer-urls=http://{HOST}:{self._peer_listen_ports[member.name]}")
+        arguments = super()._arguments(member)
         # A member that misses a few seconds sometimes needs a snapshot. etcd 3.5 lacks the second flag.
         arguments.append("--snapshot-count=200")
         if not self.kind_of(member).name.startswith("etcd-3.5"):

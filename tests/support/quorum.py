@@ -28,11 +28,17 @@ SECONDS_MAX = 30.0
 
 
 class MixedCluster(ForkingCluster):
-    """A cluster with one kind of program for each member. `join` adds members."""
+    """A cluster with one kind of program for each member. `join` adds members.
+
+    Attributes:
+        peer_listen_ports: by name, the loopback port at which a member listens instead of its peer URL.
+            A relay can then take the advertised port.
+    """
 
     def __init__(self, directory: Path, kinds: Sequence[Kind], flags: Sequence[str] = ()) -> None:
         super().__init__(directory, len(kinds), flags=flags)
         self._kinds = {member.name: kind for member, kind in zip(self.members, kinds, strict=True)}
+        self.peer_listen_ports: dict[str, int] = {}
         self._founders = list(self.members)
         self._removed: list[ClusterMember] = []
 
@@ -51,6 +57,9 @@ class MixedCluster(ForkingCluster):
         known = self._founders if member in self._founders else self.members
         initial_cluster = ",".join(f"{one.name}={one.peer_url}" for one in known)
         arguments = [one for one in super()._arguments(member) if not one.startswith("--initial-cluster=")]
+        if port := self.peer_listen_ports.get(member.name):
+            usual = arguments.index(f"--listen-peer-urls={member.peer_url}")
+            arguments[usual] = f"--listen-peer-urls=http://127.0.0.1:{port}"
         state = "new" if member in self._founders else "existing"
         return [*arguments, f"--initial-cluster={initial_cluster}", f"--initial-cluster-state={state}"]
 

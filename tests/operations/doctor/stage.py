@@ -63,19 +63,17 @@ class StagedCluster(MixedCluster):
 
 
 class RelayedCluster(StagedCluster):
-    """A cluster in which a relay is in front of each peer port."""
+    """A cluster in which a relay is in front of each peer port.
+
+    `--listen-peer-urls` in `own_flags` takes a member off its relay.
+    """
 
     def __init__(self, directory, kinds, flags):
         super().__init__(directory, kinds, flags)
-        self._listening = dict(zip((one.name for one in self.members), free_ports(len(kinds)), strict=True))
-        self.relays = {one.name: Relay(one.peer_port, self._listening[one.name]) for one in self.members}
-
-    def _arguments(self, member):
-        listening = f"--listen-peer-urls=http://127.0.0.1:{self._listening[member.name]}"
-        arguments = super()._arguments(member)
-        first = next(index for index, one in enumerate(arguments) if one.startswith("--listen-peer-urls"))
-        arguments[first] = listening  # one of `own_flags` comes later, and takes the member off its relay
-        return arguments
+        self.relays = {}
+        for member, port in zip(self.members, free_ports(len(kinds)), strict=True):
+            self.peer_listen_ports[member.name] = port
+            self.relays[member.name] = Relay(member.peer_port, port)
 
     def refuse(self, dials):
         """Refuse these dials and no others. Each is the id of its sender and the name of its target."""
