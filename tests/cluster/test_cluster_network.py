@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
-import threading
 import time
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 import grpc
 import pytest
@@ -20,6 +20,7 @@ from tests.support.client import Client
 from tests.support.networks import needs_namespaces
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually
+from tests.support.writers import Writer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -30,48 +31,32 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.cluster, needs_namespaces]
 
 DELAY_SECONDS = 0.05
+PUTS = 5
+# The tests share a cluster, so each writer has a prefix of its own.
+PREFIXES = (b"writer-%d/" % number for number in itertools.count())
 
 
-class Puts(threading.Thread):
-    """A client that puts new keys, at each endpoint in turn. At the end, no acknowledged key may be missing.
+@contextlib.contextmanager
+def putting(endpoints: Sequence[str]) -> Iterator[Writer]:
+    """Put new keys, at each endpoint in turn. At the end, no acknowledged key may be missing.
 
-    Unlike `tests.support.writers`, it repeats no put. One that has timed out can arrive when a link is
-    healed, and would then replace a later value.
+    Unlike `Writers`, it repeats no put. One that has timed out can arrive when a link is healed, and would
+    then replace a later value.
     """
+    prefix = next(PREFIXES)
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
-        super().__init__(daemon=True)
-        self._clients = [Client(endpoint) for endpoint in endpoints]
-        self._prefix = f"{self.name}/".encode()
-        self._acknowledged: set[bytes] = set()
-        self._stopping = threading.Event()
+    def put(number: int) -> bytes:
+        key = prefix + b"%d" % number
+        clients[number % len(clients)].ask(pb.PutRequest(key=key), pb.PutResponse, 0.5)
+        return key
 
-    def run(self) -> None:
-        for number, client in enumerate(itertools.cycle(self._clients)):
-            if self._stopping.is_set():
-                return
-            key = self._prefix + b"%d" % number
-            try:
-                client.ask(pb.PutRequest(key=key), pb.PutResponse, 0.5)
-                self._acknowledged.add(key)
-            except grpc.RpcError:
-                time.sleep(0.01)
-
-    def wait_for_progress(self, more: int = 5) -> None:
-        goal = len(self._acknowledged) + more
-        eventually(lambda: len(self._acknowledged) >= goal)
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._stopping.set()
-        self.join()
-        for client in self._clients:
-            stored = {kv.key for kv in client.range(self._prefix, self._prefix + b"\xff").kvs}
-            assert self._acknowledged <= stored
-            client.close()
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Client(endpoint)) for endpoint in endpoints]
+        with Writer(put) as writer:
+            yield writer
+        for client in clients:
+            stored = {kv.key for kv in client.range(prefix, prefix + b"\xff").kvs}
+            assert set(writer.acknowledged.values()) <= stored
 
 
 @pytest.fixture(scope="module", params=["ipv4", pytest.param("ipv6", marks=pytest.mark.slow)])
@@ -117,11 +102,11 @@ def test_leader_without_quorum_is_replaced(cluster: MixedCluster, hosts: dict[st
     with (
         Client(leader.endpoint) as minority,
         Client(others[0].endpoint) as majority,
-        Puts([other.endpoint for other in others]) as puts,
+        putting([other.endpoint for other in others]) as puts,
         Partition(hosts.values()) as partition,
     ):
         partition.isolate(hosts[leader.name])
-        puts.wait_for_progress()
+        puts.wait_for_progress(PUTS)
         majority.put(b"meanwhile", b"2")
         for request in (pb.RangeRequest(key=b"meanwhile"), pb.PutRequest(key=b"meanwhile", value=b"3")):
             with pytest.raises(grpc.RpcError):
@@ -135,13 +120,13 @@ def test_leader_that_can_only_receive_is_replaced(
     leader = cluster.leader()
     others = [member for member in cluster.members if member is not leader]
     with (
-        Puts([other.endpoint for other in others]) as puts,
+        putting([other.endpoint for other in others]) as puts,
         Partition(hosts.values()) as partition,
     ):
         for other in others:
             partition.cut(hosts[leader.name], hosts[other.name], one_way=True)
         eventually(lambda: cluster.status(others[0]).leader in {cluster.id_of(other) for other in others})
-        puts.wait_for_progress()
+        puts.wait_for_progress(PUTS)
 
 
 def test_slow_links_slow_writes_down(cluster: MixedCluster, hosts: dict[str, NetworkHost]) -> None:
@@ -149,13 +134,13 @@ def test_slow_links_slow_writes_down(cluster: MixedCluster, hosts: dict[str, Net
     term = cluster.status(leader).raftTerm
     with (
         Client(leader.endpoint) as client,
-        Puts(cluster.endpoints) as puts,
+        putting(cluster.endpoints) as puts,
         Partition(hosts.values()) as partition,
     ):
-        puts.wait_for_progress()
+        puts.wait_for_progress(PUTS)
         for one, other in itertools.combinations(hosts.values(), 2):
             partition.delay(one, other, DELAY_SECONDS)
-        puts.wait_for_progress()
+        puts.wait_for_progress(PUTS)
         started = time.monotonic()
         client.put(b"slow")
         assert time.monotonic() - started >= 2 * DELAY_SECONDS
@@ -163,8 +148,8 @@ def test_slow_links_slow_writes_down(cluster: MixedCluster, hosts: dict[str, Net
 
 
 def test_lost_packets_stop_no_client(cluster: MixedCluster, hosts: dict[str, NetworkHost]) -> None:
-    with Puts(cluster.endpoints) as puts, Partition(hosts.values()) as partition:
+    with putting(cluster.endpoints) as puts, Partition(hosts.values()) as partition:
         for one, other in itertools.combinations(hosts.values(), 2):
             partition.cut(one, other, loss=0.05)
         eventually(lambda: partition.dropped() >= 5)
-        puts.wait_for_progress()
+        puts.wait_for_progress(PUTS)

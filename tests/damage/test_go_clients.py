@@ -61,7 +61,7 @@ class Scene(StagedCluster):
         assert scrape(self.victim.endpoint).values["etcdpy_db_damaged", ()]
 
 
-class Writers:
+class GoWriters:
     """The Go program. `failed` counts its errors by their text."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
@@ -69,7 +69,7 @@ class Writers:
         self.failed: Counter[str] = Counter()
         self.written = 0
 
-    def poll(self) -> Writers:
+    def poll(self) -> GoWriters:
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(b"\n")
@@ -85,10 +85,10 @@ class Writers:
 
 
 @contextmanager
-def writers(*arguments: str) -> Iterator[Writers]:
+def writers(*arguments: str) -> Iterator[GoWriters]:
     command = [built_writers_program(), *arguments]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
-        yield Writers(process)
+        yield GoWriters(process)
 
 
 @pytest.fixture

@@ -6,10 +6,8 @@ import contextlib
 import itertools
 import signal
 import sys
-import threading
 from typing import TYPE_CHECKING
 
-import grpc
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
@@ -19,6 +17,7 @@ from tests.damage.supervised import OURS, SupervisedCluster
 from tests.support.client import Client
 from tests.support.programs import Kind
 from tests.support.waiting import eventually
+from tests.support.writers import Writer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -70,21 +69,12 @@ def repair_until(step: str, cluster: SupervisedCluster, member: ClusterMember) -
 @contextlib.contextmanager
 def writing(cluster: SupervisedCluster, member: ClusterMember, step: str) -> Iterator[None]:
     """Add keys in a thread. A write that is not acknowledged may or may not be applied."""
-    has_ended = threading.Event()
 
-    def write() -> None:
-        with Client(member.endpoint) as client:
-            for key in (f"added/{step}/{number}".encode() for number in range(1000)):
-                with contextlib.suppress(grpc.RpcError):
-                    client.call(pb.PutRequest(key=key, value=key), 0.3)
-                    cluster.acknowledged[key] = key
-                if has_ended.wait(0.05):
-                    return
+    def put(number: int) -> bytes:
+        key = f"added/{step}/{number}".encode()
+        client.call(pb.PutRequest(key=key, value=key), 0.3)
+        return key
 
-    thread = threading.Thread(target=write)
-    thread.start()
-    try:
+    with Client(member.endpoint) as client, Writer(put, pause_s=0.05) as writer:
         yield
-    finally:
-        has_ended.set()
-        thread.join()
+    cluster.acknowledged |= {key: key for key in writer.acknowledged.values()}

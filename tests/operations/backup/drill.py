@@ -20,9 +20,7 @@ import json
 import random
 import shlex
 import shutil
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import grpc
@@ -36,6 +34,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.storage.backend import Bucket
 from tests.support.client import Client
 from tests.support.waiting import eventually
+from tests.support.writers import Writer
 
 LOSS_SECONDS_MAX = 10
 CALL_SECONDS_MAX = 5
@@ -64,6 +63,29 @@ class Acknowledged:
     key: bytes
 
 
+class FailoverWriter(Writer):
+    """Repeats `step(client)` at one member, and continues at the next one after an error."""
+
+    def __init__(self, step, endpoints, first, pause_s):
+        super().__init__(lambda _: self._call(step), pause_s)
+        self._endpoints = itertools.islice(itertools.cycle(endpoints), first, None)
+        self._client = Client(next(self._endpoints))
+
+    def __exit__(self, *exception):
+        try:
+            super().__exit__(*exception)
+        finally:
+            self._client.close()
+
+    def _call(self, step):
+        try:
+            return step(self._client)
+        except grpc.RpcError:
+            self._client.close()
+            self._client = Client(next(self._endpoints))
+            raise
+
+
 class Writes:
     """Threads that write to a cluster during a `with` block, and go on through failures of members.
 
@@ -72,47 +94,43 @@ class Writes:
 
     def __init__(self, endpoints, seed=1, pause_s=0.05):
         self.moments = []
-        self.acknowledged = []
         self.cluster_id = 0
         self.lost_at = None
         self._endpoints = list(endpoints)
         self._rng = random.Random(seed)
         self._pause_s = pause_s
         self._numbers = itertools.count(1)
-        self._ended = threading.Event()
-        self._pool = ThreadPoolExecutor(1 + WRITERS)
-        self._runs = []
+        self._running = contextlib.ExitStack()
 
     def __enter__(self):
         steps = [self._change_and_record, *[self._add_key] * WRITERS]
-        self._runs = [self._pool.submit(self._repeat, step, first) for first, step in enumerate(steps)]
+        self._recorder, *self._adders = (
+            self._running.enter_context(FailoverWriter(step, self._endpoints, first, self._pause_s))
+            for first, step in enumerate(steps)
+        )
         return self
 
-    def __exit__(self, *_exception):
-        self._ended.set()
-        self._pool.shutdown()
-        for run in self._runs:
-            run.result()
+    def __exit__(self, *exception):
+        for writer in (self._recorder, *self._adders):
+            writer.request_stop()
+        self._running.__exit__(*exception)
+
+    @property
+    def acknowledged(self):
+        """The added keys, oldest first."""
+        writes = [write for writer in self._adders for write in list(writer.acknowledged.values())]
+        return sorted(writes, key=lambda write: write.at)
 
     def wait_for_moments(self, count):
         """Wait until so many more moments have been recorded."""
         for before in range(len(self.moments), len(self.moments) + count):
-            eventually(lambda had=before: len(self.moments) > had or self._runs[0].done(), WAIT_SECONDS_MAX)
-
-    def _repeat(self, step, first):
-        """Repeat a step at one member, and continue at the next one after an error."""
-        for endpoint in itertools.islice(itertools.cycle(self._endpoints), first, None):
-            with Client(endpoint) as client, contextlib.suppress(grpc.RpcError):
-                while not self._ended.wait(self._pause_s):
-                    step(client)
-            if self._ended.is_set():
-                return
+            eventually(lambda had=before: len(self.moments) > had or self._recorder.failure, WAIT_SECONDS_MAX)
 
     def _add_key(self, client):
         key = b"added/%08d" % next(self._numbers)
         header = client.call(pb.PutRequest(key=key, value=key), CALL_SECONDS_MAX).header
         self.cluster_id = header.cluster_id
-        self.acknowledged.append(Acknowledged(time.monotonic(), header.revision, key))
+        return Acknowledged(time.monotonic(), header.revision, key)
 
     def _change_and_record(self, client):
         for request in self._next_requests():

@@ -22,7 +22,7 @@ USERS = ("root", "ann", "bob")
 START, END = b"/app/", b"/app0"
 
 
-class Writers:
+class RandomSenders:
     """Makes random writes, and records who has sent each.
 
     Attributes:
@@ -129,7 +129,7 @@ def test_history_equals_an_independent_record(candidate, reference, seed, tmp_pa
         enable_auth(root)
         for (user, _), client in clients.items():
             client.log_in(user, "pw")
-        watch, writers = stack.enter_context(closing(root.watch_stream())), Writers(clients, seed)
+        watch, writers = stack.enter_context(closing(root.watch_stream())), RandomSenders(clients, seed)
         watch.create(key=START, range_end=END)
         assert watch.wait(lambda: watch.responses)
 

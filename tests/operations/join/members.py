@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import shutil
 import sys
-import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from etcdpy.client import Client, EtcdError, Tls, prefix
+from etcdpy.client import Client, Tls, prefix
 from etcdpy.testing.cluster import ClusterMember
 from etcdpy.testing.ports import free_ports
 from tests.support.forking import ForkingCluster
@@ -16,6 +15,7 @@ from tests.support.pki import Authority
 from tests.support.programs import etcdpy_command
 from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
+from tests.support.writers import Writer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -146,29 +146,14 @@ class Members(ForkingCluster):
     @contextmanager
     def under_writes(self) -> Iterator[None]:
         """Write new keys, and check at the end that each running member has the acknowledged ones."""
-        acknowledged, stop = set(), threading.Event()
-
-        def write() -> None:
-            with self.connect(*self.members, timeout=1) as client:
-                for number in range(100_000):
-                    if stop.wait(0.01):
-                        return
-                    try:
-                        client.put(f"w{number}", "")
-                    except EtcdError:
-                        continue
-                    acknowledged.add(b"w%d" % number)
-
-        writer = threading.Thread(target=write)
-        writer.start()
-        try:
-            eventually(lambda: acknowledged)
+        with (
+            self.connect(*self.members, timeout=1) as client,
+            Writer(lambda number: client.put(f"w{number}", ""), pause_s=0.01) as writer,
+        ):
+            writer.wait_for_progress()
             yield
-            count = len(acknowledged)
-            eventually(lambda: len(acknowledged) > count)
-        finally:
-            stop.set()
-            writer.join()
+            writer.wait_for_progress()
+        acknowledged = {b"w%d" % number for number in writer.acknowledged}
         for member in self.members:
             if member.is_running:
                 with self.connect(member) as client:
