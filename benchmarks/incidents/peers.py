@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 import statistics
 import time
 from threading import Thread
@@ -17,10 +16,12 @@ import dns.rrset
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Refusal
+from tests.support.quorum import MixedCluster
+from tests.support.relay import Relay
 from tests.support.waiting import eventually
 
 from .incident import FAILED, Incident, Limit, NotRun
-from .scene import Figures, IndirectCluster, Scene
+from .scene import Figures, Scene
 
 # The system's resolver only uses port 53, so the name server has a loopback address of its own.
 NAME_SERVER = "127.53.0.1"
@@ -47,42 +48,6 @@ class NameServer(asyncio.DatagramProtocol):
             self.transport.sendto(response.to_wire(), address)
 
 
-class Relay:
-    """Passes TCP connections from one loopback port to another."""
-
-    def __init__(self, port: int, target_port: int) -> None:
-        self._target_port = target_port
-        self._sockets = [socket.create_server(("127.0.0.1", port))]
-        Thread(target=self._accept, args=(self._sockets[0],), daemon=True).start()
-
-    def close(self) -> None:
-        """Refuse new connections and end the open ones."""
-        while self._sockets:
-            with self._sockets.pop(0) as one, contextlib.suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)
-
-    def _accept(self, listener: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = listener.accept()
-                try:
-                    server = socket.create_connection(("127.0.0.1", self._target_port))
-                except OSError:
-                    client.close()
-                    continue
-                self._sockets += [client, server]
-                for pair in ((client, server), (server, client)):
-                    pair[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    Thread(target=self._copy, args=pair, daemon=True).start()
-
-    @staticmethod
-    def _copy(source: socket.socket, target: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while data := source.recv(1 << 16):
-                target.sendall(data)
-            target.shutdown(socket.SHUT_WR)
-
-
 def serve_names(scene: Scene) -> NameServer:
     loop = scene.resources.enter_context(contextlib.closing(asyncio.new_event_loop()))
     try:
@@ -105,9 +70,10 @@ def lose_name(scene: Scene) -> Figures:
         "/etc/nsswitch.conf": scene.write("nsswitch.conf", "hosts: files dns"),
     }
     prefix = (*scene.covering(files), "env", "NO_PROXY=*", "no_proxy=*")
-    names, cluster = serve_names(scene), IndirectCluster(scene.directory, scene.kinds)
+    names, cluster = serve_names(scene), MixedCluster(scene.directory, scene.kinds)
     for member in cluster.members:
         member.peer_host, member.command_prefix = f"{member.name}.cluster.test", prefix
+        cluster.peer_listen_ports[member.name] = member.peer_port
     scene.start(cluster=cluster)
     survivor, restarted, gone = scene.members()
     names.silent.add(gone.peer_host)
@@ -125,11 +91,11 @@ def lose_name(scene: Scene) -> Figures:
 
 
 def cut_one_direction(scene: Scene) -> Figures:
-    cluster, relays = IndirectCluster(scene.directory, scene.kinds), {}
+    cluster, relays = MixedCluster(scene.directory, scene.kinds), {}
     for member, port in zip(cluster.members, free_ports(len(cluster.members)), strict=True):
-        cluster.listen_ports[member.name] = port
-        relays[member.name] = Relay(member.peer_port, port)
-        scene.resources.callback(relays[member.name].close)
+        cluster.peer_listen_ports[member.name] = port
+        relays[member.name] = scene.resources.enter_context(contextlib.ExitStack())
+        relays[member.name].enter_context(Relay(member.peer_port, port))
     scene.start(cluster=cluster)
     leader, *followers = scene.members()
     time.sleep(0.5)  # until the streams of both directions are open

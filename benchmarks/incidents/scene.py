@@ -38,19 +38,6 @@ PASSWORD = "benchmark"
 TXN_PUTS = 128
 
 
-class IndirectCluster(MixedCluster):
-    """A cluster whose members may listen at another peer URL than they advertise."""
-
-    def __init__(self, directory: Path, kinds: Sequence[Kind]) -> None:
-        super().__init__(directory, kinds)
-        self.listen_ports = {member.name: member.peer_port for member in self.members}
-
-    def _arguments(self, member: ClusterMember) -> list[str]:
-        flag = "--listen-peer-urls="
-        others = [one for one in super()._arguments(member) if not one.startswith(flag)]
-        return [*others, f"{flag}http://127.0.0.1:{self.listen_ports[member.name]}"]
-
-
 class Scene:
     """Three members of one kind. Closing `resources` ends everything that an incident has started.
 
