@@ -136,7 +136,7 @@ async def test_slow_http1_requests_are_closed(tmp_path: Path) -> None:
 
 @on_both_loops
 async def test_connections_above_the_limit_are_refused(tmp_path: Path) -> None:
-    async with client_port(tmp_path, limits=limits(connections_max=20)) as listeners:
+    async with client_port(tmp_path, limits=limits(connections_max=20, idle_seconds_min=600)) as listeners:
         (url,) = listeners.urls
         grpc = [await open_peer(url) for _ in range(5)]
         http = [await Peer.connect(url) for _ in range(5)]

@@ -656,7 +656,7 @@ async def test_cve_2026_73500_stalled_handshake_is_closed(
 
 @on_both_loops
 async def test_handshakes_count_as_connections(tmp_path: Path, server: Identity) -> None:
-    limits = PortLimits(connections_max=3, receive_bytes_max=1 << 20)
+    limits = PortLimits(connections_max=3, idle_seconds_min=600, receive_bytes_max=1 << 20)
     async with client_port(tmp_path, URL, limits=limits, **tls_settings(server)) as listeners:
         number = listeners.urls[0].rpartition(":")[2]
         peers = [await Peer.connect(f"http://127.0.0.1:{number}") for _ in range(3)]
