@@ -1,7 +1,7 @@
 """Deliberate bugs that a raft server could have. The simulator must find each of them.
 
 Each function patches the running code; its docstring describes the programmer's mistake. `python -m
-tests.sim.mutations` prints after how many seeds each bug was found.
+tests.sim.mutations [NAME ...]` prints after how many seeds each bug was found, and the seed that found it.
 """
 
 from __future__ import annotations
@@ -458,8 +458,9 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
+# When a change of the member makes the search long, copy the seed that `main` prints.
 FIRST_SEEDS = {
-    "confirm_reads_by_their_context": 87,
+    "confirm_reads_by_their_context": 112,
     "decode_otherwise": 2,
     "delete_in_one_step": 6,
     "flush_half_an_entry": 6,
@@ -491,7 +492,7 @@ def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS)
             except Failed as failed:
                 if isinstance(failed.cause, AttributeError | TypeError):
                     raise  # the patch no longer fits the code
-                return count, f"{type(failed.cause).__name__} in turn {failed.turn}: {failed.cause}"
+                return count, f"seed {seed}, turn {failed.turn}: {failed}"
     return 0, ""
 
 
