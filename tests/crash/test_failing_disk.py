@@ -43,9 +43,9 @@ def with_small_disk(directory: Path, size: str) -> tuple[str, ...]:
     return (*NAMESPACE, "sh", "-c", MOUNT, size, str(directory / "data"))
 
 
-def on_small_disk(directory: Path, size: str) -> Server:
+def on_small_disk(directory: Path, size: str, *flags: str) -> Server:
     command = with_small_disk(directory, size)
-    return Server(Kind("etcdpy", (*command, *candidate_kind("etcdpy").command)), directory)
+    return Server(Kind("etcdpy", (*command, *candidate_kind("etcdpy").command)), directory, flags)
 
 
 def log_from_first_error(server: Server) -> list[dict[str, str]]:
@@ -91,10 +91,16 @@ def fill_volume(server: Server, leave_bytes: int = 0) -> Path:
 
 
 @pytest.mark.external
+def test_a_new_member_limits_writes_before_its_next_tick(tmp_path: Path) -> None:
+    flags = ("--heartbeat-interval=5000", "--election-timeout=50000")
+    with on_small_disk(tmp_path, "90m", *flags) as server, Client(server.endpoint) as client:
+        puts = (pb.PutRequest(key=b"%d" % number, value=bytes(1_000_000)) for number in range(30))
+        assert any(isinstance(client.outcome(put), Refusal) for put in puts)
+
+
+@pytest.mark.external
 def test_a_single_member_that_fills_its_disk_refuses_writes_and_can_be_repaired(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
-        # A new member limits writes from the tick at which it logs this line, shortly after it is ready.
-        eventually(lambda: "enabled capabilities for version" in server.log)
         puts = [pb.PutRequest(key=b"%d" % number, value=bytes(1_000_000)) for number in range(100)]
         refused = [isinstance(client.outcome(put), Refusal) for put in puts]
         assert 15 < refused.index(True) < 30

@@ -234,8 +234,12 @@ class BackgroundTasks:
 
     def _publish_soon(self) -> None:
         if not self._member.is_stopped and not self._member.state.damage.is_halted:
+            now = self._member.clock()
+            if self._member.state.damage.applies_entries:
+                # Clients come before the next tick, and only a voter limits their writes to its free space.
+                self.space.volumes.tick(now)
             self.publishing.maybe_publish()
-            self._versions.tick(self._member.clock())
+            self._versions.tick(now)
 
     def state_replaced(self) -> None:
         """Resume publishing and any pending compaction after a snapshot has replaced the state."""
