@@ -6,8 +6,8 @@
 #   sh deploy/compose/restore.sh --snapshot=FILE [--bump-revision=N] [--skip-hash-check]
 #
 # It restores beside the data of m1. Only when that has worked does it rename each member's directory `member` to
-# `member.before`. The other members then join m1. No volume is deleted: one may hold the archive, or the data of
-# another service.
+# `member.before`, and an earlier one of that name to `member.before.N`. The other members then join m1.
+# No volume is deleted: one may hold the archive, or the data of another service.
 set -eu
 
 fail() {
@@ -68,8 +68,12 @@ print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd --env "CH
 # m1 gets the restored data last, so that an interrupted run cannot leave two clusters.
 unfinished="stopped halfway. Run this again before you start the members"
 for member in $members; do
-    in_volume "$member" 'if [ -e member ]; then rm -rf member.before; mv member member.before; sync .; fi' ||
-        fail "$unfinished"
+    in_volume "$member" 'test -e member || exit 0
+        number=1
+        while [ -e member.before.$number ]; do number=$((number + 1)); done
+        test ! -e member.before || mv member.before member.before.$number
+        mv member member.before
+        sync .' || fail "$unfinished"
 done
 in_volume m1 'mv member.restored member; sync .' || fail "$unfinished"
 echo "Each volume keeps its old data as member.before. Start the cluster: docker compose up --wait"

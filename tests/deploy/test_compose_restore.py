@@ -82,11 +82,15 @@ def test_restore_keeps_the_old_data_and_all_other_files(own_stage, project):  # 
     assert "has no authentication" in restore(project, ETCD_ROOT_PASSWORD_FILE="secret").stderr
     assert listing(project) == before
 
-    for _ in range(2):
+    for earlier in ([], ["member.before.1"], ["member.before.1", "member.before.2"]):
         done = restore(project, "--without-login", ETCD_ROOT_PASSWORD_FILE="secret")
         assert done.returncode == 0, done.stderr
-        assert listing(project) == [["archive", "member", "member.before"], *[["member.before"]] * 2]
+        assert listing(project) == [
+            ["archive", "member", "member.before", *earlier],
+            *[["member.before"]] * 2,
+        ]
         assert (project / "m1/member/snap/db").exists()
+        assert (project / "m1" / (earlier or ["member.before"])[0] / "old").exists()
         assert (project / "m2/member.before/old").exists()
 
 

@@ -360,6 +360,7 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
             "archive",
             "member",
             "member.before",
+            "member.before.1",
         ]
 
 
