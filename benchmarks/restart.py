@@ -20,6 +20,9 @@ from tests.support.server import Server
 
 from .tools import machine, report, resident_bytes, run_loadgen
 
+# Just below the 1 MiB of log that cause a flush, so that the start after a kill has the most to apply again.
+UNFLUSHED_PUTS = 2_500
+
 
 def restart_seconds(server: Server, keys: int) -> float:
     """Start a stopped server and count its keys. Return the time until the response."""
@@ -39,6 +42,8 @@ def measure(server: Server, keys: int, rounds: int) -> dict[str, float]:
     for _ in range(rounds):
         server.stop()
         graceful.append(restart_seconds(server, keys))
+        rewritten = min(keys, UNFLUSHED_PUTS)
+        run_loadgen(server.endpoint, "fill", count=rewritten, keys=rewritten, callers=100, value=256)
         server.kill()
         killed.append(restart_seconds(server, keys))
     return {
