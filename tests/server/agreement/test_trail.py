@@ -2,7 +2,11 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from etcdpy.server.agreement.trail import ENTRIES_MAX, Trail
+
+pytestmark = pytest.mark.patches  # the compiled trail accepts only a real store
 
 
 def test_a_trail_keeps_the_marks_of_the_latest_entries():
