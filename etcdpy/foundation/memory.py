@@ -43,17 +43,19 @@ def address_limit_bytes() -> int | None:
 
 def address_used_bytes() -> int:
     """Return the address space that this process uses, or 0 on a system without `/proc`."""
-    pages = _read_lines(Path("/proc/self/statm"))
-    return int(pages[0].split()[0]) * os.sysconf("SC_PAGE_SIZE") if pages else 0
+    return _process_sizes()[0]
 
 
 def own_bytes() -> int:
     """Return the resident memory of this process without mapped files, or 0 on a system without `/proc`."""
-    pages = _read_lines(Path("/proc/self/statm"))
-    if not pages:
-        return 0
-    _, resident, shared, *_ = map(int, pages[0].split())
-    return (resident - shared) * os.sysconf("SC_PAGE_SIZE")
+    _, resident, shared = _process_sizes()
+    return resident - shared
+
+
+def _process_sizes() -> list[int]:
+    """Return this process's address space, resident memory and shared memory in bytes, or zeros."""
+    lines = _read_lines(Path("/proc/self/statm")) or ["0 0 0"]
+    return [int(pages) * os.sysconf("SC_PAGE_SIZE") for pages in lines[0].split()[:3]]
 
 
 def save_address_space() -> None:
