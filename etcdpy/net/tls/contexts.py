@@ -236,6 +236,7 @@ class Connection(ssl.SSLObject):
         self._chain_refusal = self._identity_refusal = ""
         self._failure: ssl.SSLError | None = None
         self.is_address_checked = False
+        openssl.skip_wrappers(self)
 
     def do_handshake(self) -> None:
         """Continue the handshake."""

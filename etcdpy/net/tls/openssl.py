@@ -57,6 +57,17 @@ def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, .
     return tuple(dict.fromkeys(found))
 
 
+def skip_wrappers(connection: ssl.SSLObject) -> None:
+    """Call the C methods of a connection directly. `SSLObject` adds a Python call to each, for every record.
+
+    Their arguments must then be positional, and `read` needs a size.
+    """
+    private = getattr(connection, "_sslobj", None)
+    for name in ("read", "write", "pending"):
+        if (method := getattr(private, name, None)) is not None:
+            setattr(connection, name, method)
+
+
 def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:
     """Return the certificate chain that the remote end sent, leaf first. Raises `BadCertificate`."""
     method = "get_unverified_chain"
