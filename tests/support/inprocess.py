@@ -78,7 +78,7 @@ def cut(one: embed.Server, other: embed.Server, *, heal: bool = False) -> None:
             continue
         # Not a closed port, because a refused connection would show that the member has exited.
         remote._url = lambda source=source: f"unix://{source.member.config.data_dir}/missing"
-        for writer in remote._writers.values():
+        for writer in remote.writers.values():
             writer.abort()
         remote._start_readers()
 

@@ -97,7 +97,7 @@ class RemoteMember:
         self._log = log
         self._metrics = metrics.peer(member_id)
         self._metrics_unknown = metrics.peer(UNKNOWN_PEER)
-        self._writers: dict[str, StreamWriter] = {}
+        self.writers: dict[str, StreamWriter] = {}
         self._readers: set[str] = set()  # the kinds of stream that are open
         self._refusing_urls: set[str] = set()
         self._pipeline: deque[Message] = deque()
@@ -118,18 +118,19 @@ class RemoteMember:
 
     def send(self, *messages: Message) -> None:
         """Send messages through the streams or the pipeline. If a queue is full, report them as unsent."""
-        for message in write_messages(self._writers, messages, self._report_unsent):
+        for message in write_messages(self.writers, messages, self.report_unsent):
             if message.type is MessageType.SNAP:
                 self._spawn(self._send_snapshot(message))
             elif len(self._pipeline) >= PIPELINE_MESSAGES_MAX:
-                self._report_unsent()
+                self.report_unsent()
             else:
                 self._pipeline.append(message)
                 if self._pipeline_workers < PIPELINE_WORKERS:
                     self._pipeline_workers += 1
                     self._spawn(self._drain_pipeline())
 
-    def _report_unsent(self) -> None:
+    def report_unsent(self) -> None:
+        """Count a message that was dropped, and tell Raft."""
         self._metrics.sent_failures += 1
         self._local_member.report_unreachable(self.member_id)
 
@@ -138,20 +139,20 @@ class RemoteMember:
         self.detach(kind)
         encoder = AppEncoder() if kind == APP_STREAM else MessageEncoder()
         writer = StreamWriter(transport, encoder, self._metrics)
-        self._writers[kind] = writer
+        self.writers[kind] = writer
         self._activate()
         return writer
 
     def detach(self, kind: str, writer: StreamWriter | None = None) -> None:
         """Close the stream of this kind. If `writer` is given, close only that writer's stream."""
-        attached = self._writers.get(kind)
+        attached = self.writers.get(kind)
         if attached is not None and (writer is None or writer is attached):
             attached.close()
-            del self._writers[kind]
+            del self.writers[kind]
 
     def check_link(self, now: float, write_timeout_s: float) -> None:
         """Keep silent streams alive, abort streams whose writes have timed out, and probe if that is due."""
-        for kind, writer in list(self._writers.items()):
+        for kind, writer in list(self.writers.items()):
             if writer.is_stuck(now, write_timeout_s):
                 self._log.warn("closed a stream after write timeout", stream=kind, peer=f"{self.member_id:x}")
                 writer.abort()
@@ -177,7 +178,7 @@ class RemoteMember:
             self._metrics.sent_bytes += len(body)
             self._activate()
         else:
-            self._report_unsent()
+            self.report_unsent()
 
     async def _send_snapshot(self, message: Message) -> None:
         await asyncio.sleep(max(0.0, self._next_snapshot_at - self._loop.time()))
@@ -200,7 +201,7 @@ class RemoteMember:
             self._next_snapshot_at = now + self._snapshot_pause_s
             # Always report the result, or Raft would wait for this follower forever.
             if not ok:
-                self._report_unsent()
+                self.report_unsent()
             self._local_member.report_snapshot(self.member_id, ok)
 
     async def _post_snapshot(self, message: Message, database: Database) -> bool:
@@ -329,7 +330,7 @@ class RemoteMember:
             history_id.report_peer(self.member_id, lineage)
         if not history_id.refuses(lineage):
             return True
-        for writer in self._writers.values():
+        for writer in self.writers.values():
             writer.abort()
         if self._readers:
             self._readers.clear()
@@ -359,7 +360,7 @@ class RemoteMember:
     @property
     def has_streams(self) -> bool:
         """Whether the peer has opened both kinds of stream."""
-        return all(open_writer(self._writers, kind) is not None for kind in STREAM_KINDS)
+        return all(open_writer(self.writers, kind) is not None for kind in STREAM_KINDS)
 
     @property
     def is_lost(self) -> bool:
@@ -367,9 +368,7 @@ class RemoteMember:
 
         A peer is not lost while a stream that it opened still works, even if we cannot dial it.
         """
-        return (
-            self.was_active and self.active_since is None and not open_writer(self._writers, MESSAGE_STREAM)
-        )
+        return self.was_active and self.active_since is None and not open_writer(self.writers, MESSAGE_STREAM)
 
     @property
     def is_gone(self) -> bool:
@@ -377,7 +376,7 @@ class RemoteMember:
         return (
             self._refusing_urls.issuperset(self.urls)
             and not self._readers
-            and not any(writer.is_open for writer in self._writers.values())
+            and not any(writer.is_open for writer in self.writers.values())
             and not self._metrics.received_snapshots.under_way
         )
 
@@ -407,7 +406,7 @@ class RemoteMember:
         self._reader_tasks = []
         self._readers.clear()
         self._local_member.history_id.report_peer(self.member_id, UNKNOWN_LINEAGE)
-        for kind in list(self._writers):
+        for kind in list(self.writers):
             self.detach(kind)
         tasks = list(self._tasks)
         for task in tasks:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
     from etcdpy.api.peer.metrics import PeerMetrics
+    from etcdpy.api.peer.remote_member import RemoteMember
 
 MESSAGE_STREAM: Final = "message"
 APP_STREAM: Final = "msgapp"
@@ -126,6 +127,19 @@ class StreamReader:
             metrics = self._metrics
             self._step(message)
         metrics.received_bytes += len(data)
+
+
+def stream_messages(
+    remotes: dict[int, RemoteMember], messages: Sequence[Message]
+) -> dict[int, list[Message]]:
+    """Write a batch to the streams of these members. Return, by member, what needs another way."""
+    left = {}
+    for member_id, batch in group_by_receiver(messages).items():
+        remote = remotes.get(member_id)
+        rest = batch if remote is None else write_messages(remote.writers, batch, remote.report_unsent)
+        if rest:
+            left[member_id] = rest
+    return left
 
 
 def write_messages(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from etcdpy.api.peer.headers import identity_headers, request_headers
 from etcdpy.api.peer.metrics import TransportMetrics
 from etcdpy.api.peer.remote_member import LINK_CHECK_S, READ_TIMEOUT_S, WRITE_TIMEOUT_S, RemoteMember
-from etcdpy.api.peer.streams import group_by_receiver
+from etcdpy.api.peer.streams import stream_messages
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.http1.client import HttpClient
 
@@ -70,7 +70,7 @@ class PeerTransport:
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send a batch of messages, leaving out any that are redundant."""
-        for member_id, batch in group_by_receiver(messages).items():
+        for member_id, batch in stream_messages(self._remotes, messages).items():
             remote = self._remotes.get(member_id)
             # Applying a removal ends a configured member's connections, but not those of the others.
             if remote is None and not self._local_member.is_removed(member_id):

@@ -8,7 +8,7 @@ watchers, or 400 per second with 1000 watchers.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch import WatchHub
 
 # Time to send and read one response, measured with the server and the clients sharing two CPUs.
-RESPONSE_S = 0.000_002_5
+RESPONSE_S: Final = 0.000_002_5
 # Delay per response sent, and the maximum delay (reached with 1000 watchers).
-PAUSE_S_PER_RESPONSE = 0.000_02
-PAUSE_S_MAX = 0.02
+PAUSE_S_PER_RESPONSE: Final = 0.000_02
+PAUSE_S_MAX: Final = 0.02
 
 
 class WatchDelivery:

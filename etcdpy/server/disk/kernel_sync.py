@@ -45,6 +45,8 @@ _FDSYNC: Final = 3
 _NOTIFY_EVENTFD: Final = 1
 # struct io_event: data, object, result, second result.
 _EVENT: Final = struct.Struct("<QQqq")
+_ZERO: Final = ctypes.c_long(0)
+_ONE: Final = ctypes.c_long(1)
 
 
 class KernelSync:
@@ -72,14 +74,14 @@ class KernelSync:
         _IOCB.pack_into(
             self._iocb, 0, 0, 0, 0, _FDSYNC, 0, descriptor, 0, 0, 0, 0, _NOTIFY_EVENTFD, self._eventfd
         )
-        if _syscall(self._numbers.submit, self._context, ctypes.c_long(1), self._iocbs) != 1:
+        if _syscall(self._numbers.submit, self._context, _ONE, self._iocbs) != 1:
             return False
         self._done = done
         return True
 
     def finish(self) -> None:
         """Wait for the sync in progress, if any, and call its `done` callback."""
-        self._collect(1)
+        self._collect(_ONE)
 
     def close(self) -> None:
         """Wait for the sync in progress and release all resources."""
@@ -93,28 +95,21 @@ class KernelSync:
             os.eventfd_read(self._eventfd)
         except BlockingIOError:
             return  # `finish` has already collected the result
-        self._collect(0)
+        self._collect(_ZERO)
 
-    def _collect(self, at_least: int) -> None:
+    def _collect(self, at_least: ctypes.c_long) -> None:
         """Fetch the result of the sync and call `done`. If `at_least` is 1, block until the sync finishes."""
         done = self._done
         if done is None:
             return
         while True:
-            found = _syscall(
-                self._numbers.getevents,
-                self._context,
-                ctypes.c_long(at_least),
-                ctypes.c_long(1),
-                self._event,
-                None,
-            )
+            found: int = _syscall(self._numbers.getevents, self._context, at_least, _ONE, self._event, None)
             if found >= 0 or ctypes.get_errno() != errno.EINTR:
                 break
         if found == 0:
             return
         self._done = None
-        result = _EVENT.unpack(self._event.raw)[2] if found == 1 else -ctypes.get_errno()
+        result = _EVENT.unpack(self._event)[2] if found == 1 else -ctypes.get_errno()
         done(OSError(-result, os.strerror(-result)) if result < 0 else None)
 
 

@@ -48,6 +48,8 @@ class Version:
         return f"{release}-{self.pre}" if self.pre else release
 
     def __lt__(self, other: Version) -> bool:
+        if self.major == other.major and self.minor != other.minor:  # asked for each forwarded write
+            return self.minor < other.minor
         return self._order() < other._order()
 
     def _order(self) -> tuple[int, int, int, bool, list[tuple[bool, int, str]]]:

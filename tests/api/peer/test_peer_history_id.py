@@ -57,14 +57,14 @@ def test_streams_stay_open_if_the_ids_do_not_conflict(other):
     async def scenario():
         async with pair() as (one, two):
             await connect(one, two)
-            writers = dict(one.transport.find(2)._writers)
+            writers = dict(one.transport.find(2).writers)
             if other:
                 learn(two, other)
             learn(one, b"first")
             await wait_until(lambda: one.transport.metrics.peer(2).round_trips_s.count)
             one.transport.send([heartbeat(2, 1, term=9)])
             assert (await two.member.received.get()).term == 9
-            assert one.transport.find(2)._writers == writers
+            assert one.transport.find(2).writers == writers
             assert one.transport.metrics.peer(2).disconnects == 0
 
     run(scenario)

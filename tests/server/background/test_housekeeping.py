@@ -73,7 +73,7 @@ def test_polls_and_probes_pause_until_a_connection_breaks(cluster, monkeypatch):
 def test_only_silent_streams_get_link_heartbeats_and_none_is_dropped(cluster, monkeypatch):
     leader = cluster.leader()
     follower_id = cluster.others(leader)[0].member.member_id
-    writers = leader.peers.transport.find(follower_id)._writers
+    writers = leader.peers.transport.find(follower_id).writers
     busy, silent = (
         times_of(cluster, monkeypatch, writers[kind], "write_heartbeat")
         for kind in (MESSAGE_STREAM, APP_STREAM)

@@ -18,6 +18,8 @@ from etcdpy.server.core.counters import WatchTimes
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+pytestmark = pytest.mark.patches
+
 
 class Hub:
     """A hub with some watchers of all keys."""
