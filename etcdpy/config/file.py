@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.config import removed_flags
-from etcdpy.config.flags import FLAGS
+from etcdpy.config.flags import EMPTY_IS_SET, FLAGS
 from etcdpy.config.hints import key_hint, value_hint
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
 from etcdpy.config.yaml_text import SYNTAX_HINT, UNDECODABLE, Document, parse_document, syntax_hint
@@ -125,7 +125,8 @@ def _read_block(block: Mapping[object, object], prefix: str, document: Document,
             hint = key_hint(key, BLOCKS) if name == key else SYNTAX_HINT
             found.warnings.append(FileWarning(line, f"ignored unknown key {name} in the config file", hint))
         elif value is None:
-            continue
+            if key in EMPTY_IS_SET:
+                found.values[key] = FLAGS[key].value_type.parse("")
         elif key in KEYS:
             name, value_type = KEYS[key]
             found.values[name] = _load_value(key, value_type, value, line)

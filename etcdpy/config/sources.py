@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import (
     CLIENT_URL_DEFAULT,
+    EMPTY_IS_SET,
     FLAGS,
     INITIAL_CLUSTER_DEFAULT,
     PEER_URL_DEFAULT,
@@ -246,7 +247,8 @@ def from_environment(
         variable = variable_of(name)
         text = variable_text(name, environment, messages)
         value_type = type_of(name)
-        if value_type is None or variable in shadowing or not text:
+        is_set = bool(text) or (name in EMPTY_IS_SET and variable in environment)
+        if value_type is None or variable in shadowing or not is_set:
             continue
         used.add(variable)
         try:

@@ -115,6 +115,12 @@ def check(config: Config) -> None:
 
 def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
     """Return the initial cluster for a new member. Raises ConfigError if the flag is missing or invalid."""
+    if config.is_set("join") and not config.join and not config.has_initial_cluster:
+        # The default initial cluster would be a second cluster beside the one that the member should join.
+        raise ConfigError(
+            "--join or ETCD_JOIN is empty, and this member has no data: give it the client URLs of the "
+            "cluster. To create a new cluster instead, remove the setting or add --initial-cluster"
+        )
     try:
         urls_by_name = config.initial_urls_by_name
     except BadUrl as error:

@@ -157,3 +157,36 @@ def test_an_embedded_read_replica_neither_joins_nor_requests_its_promotion(tmp_p
     for step in (embed.start(config, Logger.silent()), promote(restarted, Logger.silent(), "")):
         with pytest.raises(ConfigError, match="cannot be combined with --join"):
             asyncio.run(asyncio.wait_for(step, 30))
+
+
+@pytest.mark.parametrize(
+    ("flags", "environment", "file"),
+    [
+        (["--join="], {}, ""),
+        ([], {"ETCD_JOIN": ""}, ""),
+        ([], {"ETCD_JOIN": '""\r'}, ""),
+        ([], {}, 'join: ""'),
+        ([], {}, "join:"),
+    ],
+)
+def test_an_empty_value_creates_no_cluster_by_default(tmp_path, flags, environment, file):
+    if file:
+        (tmp_path / "config.yml").write_text(file)
+        flags = [f"--config-file={tmp_path / 'config.yml'}"]
+    explicit = load(flags, environment, []).explicit
+    config = replace(Config.for_test(tmp_path / "data"), explicit=explicit)
+
+    async def start_and_stop(config):
+        async with embed.member(config):
+            pass
+
+    assert not config_check.report(config, [])
+    with pytest.raises(ConfigError, match="--join or ETCD_JOIN is empty"):
+        asyncio.run(start_and_stop(config))
+    asyncio.run(start_and_stop(replace(config, explicit=explicit | {"initial-cluster"})))
+    asyncio.run(start_and_stop(config))  # now the member has data
+
+
+def test_an_empty_variable_is_ignored_beside_a_config_file(tmp_path):
+    (tmp_path / "config.yml").write_text("name: a")
+    assert not load([f"--config-file={tmp_path / 'config.yml'}"], {"ETCD_JOIN": ""}, []).is_set("join")
