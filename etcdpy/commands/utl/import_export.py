@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.extension import V2Extension
@@ -32,7 +33,7 @@ from etcdpy.commands.utl.output import log_info, log_warning
 from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
 from etcdpy.foundation.fsync import sync_file
 from etcdpy.proto.version import ETCD_VERSION
-from etcdpy.raft.messages import ConfState, Snapshot
+from etcdpy.raft.messages import ConfState, EntryType, HardState, Snapshot
 from etcdpy.server.snapshots import (
     CONSISTENT_INDEX,
     FIRST_WITH_STORAGE_VERSION,
@@ -58,6 +59,10 @@ if TYPE_CHECKING:
 
 # Older members panic when they apply the entries in which etcdpy publishes versions and attributes.
 OLDEST_PEER = Version(3, 5)
+UNCOMMITTED = (
+    "etcd's --force-new-cluster would discard the last writes in this log, which may have been acknowledged; "
+    "if you need that flag, start etcdpy with it, stop the member, and export again"
+)
 
 
 def import_member(arguments: Sequence[str], options: Options) -> None:
@@ -102,11 +107,13 @@ def _export(
     with _open_lmdb_database(source, path, member) as backend:
         position = _applied_position(member, backend.consistent_index, backend.consistent_term)
         members = _limit_cluster_version(Membership(backend).state(), target_version)
+        member = _commit_if_only_voter(member, position.index, members)
         with create_data_directory(target) as staging, backend.view() as view:
             with file_progress("Writing the database", staging.backend, backend.live_bytes):
                 _write_bbolt_database(staging, view, members)
             _write_log(staging, member, position, members, _v2_dump(backend, members, target_version))
     _warn_about_old_peers(members, target_version)
+    _warn_about_uncommitted(member, position.index)
     return position
 
 
@@ -223,6 +230,28 @@ def _open_lmdb_database(source: Layout, path: Path, member: StoppedMember) -> It
             return
     with open_lmdb(received) as backend:
         yield backend
+
+
+def _commit_if_only_voter(member: StoppedMember, applied: int, members: ClusterState) -> StoppedMember:
+    """Mark the log of a cluster's only voter as committed, as its next election would.
+
+    The commit index is saved lazily, so a killed member may have acknowledged later entries. etcd's
+    `--force-new-cluster` discards those. With other voters, a new leader may still overwrite them. A change
+    of the membership may add such a voter, so the entries from there on are left as they are.
+    """
+    if _conf_state(members).voters != [member.identity.member_id]:
+        return member
+    state = member.hard_state_at(applied)
+    unapplied = (entry for entry in member.entries if entry.Index > applied)
+    requests = takewhile(lambda entry: EntryType(entry.Type) is EntryType.NORMAL, unapplied)
+    last = max((entry.Index for entry in requests), default=applied)
+    return replace(member, hard_state=HardState(state.term, state.vote, max(state.commit, last)))
+
+
+def _warn_about_uncommitted(member: StoppedMember, applied: int) -> None:
+    commit = member.hard_state_at(applied).commit
+    if count := sum(entry.Index > commit and bool(entry.Data) for entry in member.entries):
+        log_warning(UNCOMMITTED, entries=count)
 
 
 def _v2_dump(backend: Backend, members: ClusterState, target_version: Version) -> bytes:

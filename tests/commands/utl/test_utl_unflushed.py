@@ -1,7 +1,17 @@
-"""Commands that read only a member's database warn if its log has later writes."""
+"""Offline commands keep the writes that only a killed member's log has, or warn that they do not."""
 
+import pytest
+
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.import_export import UNCOMMITTED, _commit_if_only_voter
+from etcdpy.commands.utl.stopped_member import StoppedMember, read_member
 from etcdpy.commands.utl.unflushed import UNFLUSHED
+from etcdpy.proto import raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.raft.messages import HardState
+from etcdpy.server.core.member import Identity
+from etcdpy.state.cluster import MemberRecord
+from etcdpy.state.cluster.v2_format import ClusterState
 from tests.support.client import Client
 from tests.support.programs import candidate_kind
 from tests.support.server import Server
@@ -25,3 +35,62 @@ def test_the_database_of_a_killed_member_gets_a_warning_until_a_start_has_comple
     with server:
         server.stop()
     assert warnings("second") == [0, 0, 0]
+
+
+def export_after_kill(utl, tmp_path, target, *last_requests):
+    """Kill a single member after a put and further requests. Return the result of its export."""
+    server = Server(candidate_kind("etcdpy"), tmp_path / "server", ["--backend-batch-interval=1h"])
+    with server, Client(server.endpoint) as client:
+        client.call(pb.HashRequest())  # flushes the database
+        for request in (pb.PutRequest(key=b"key", value=b"only in the log"), *last_requests):
+            client.call(request)
+        server.kill()
+    result = utl.run("export", f"--from={server.data_directory}", f"--data-dir={target}")
+    assert result.code == 0, result.errors
+    return result
+
+
+def test_export_marks_the_last_write_of_the_only_voter_as_committed(utl, tmp_path):
+    assert UNCOMMITTED not in export_after_kill(utl, tmp_path, "exported").errors
+    exported = read_member(resolve_layout(str(tmp_path / "exported"), ""))
+    assert any(b"only in the log" in entry.Data for entry in exported.entries)
+    assert exported.hard_state.commit == exported.entries[-1].Index
+
+
+@pytest.mark.external
+def test_etcd_keeps_the_last_write_when_it_forces_a_new_cluster(utl, tmp_path, reference):
+    server = Server(reference, tmp_path / "etcd", ["--force-new-cluster"])
+    export_after_kill(utl, tmp_path, server.data_directory)
+    with server, Client(server.endpoint) as client:
+        assert [one.value for one in client.range(b"key").kvs] == [b"only in the log"]
+
+
+def test_export_warns_of_entries_that_it_cannot_mark_as_committed(utl, tmp_path, monkeypatch):
+    def read_with_one_more_entry(layout):
+        member = read_member(layout)
+        last = member.entries[-1]
+        member.entries.append(raft_pb2.Entry(Index=last.Index + 1, Term=last.Term, Data=b"request"))
+        return member
+
+    monkeypatch.setattr("etcdpy.commands.utl.import_export.read_member", read_with_one_more_entry)
+    add = pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1"])
+    assert UNCOMMITTED in export_after_kill(utl, tmp_path, "exported", add).errors
+
+
+@pytest.mark.parametrize(
+    ("is_learner_by_id", "change_index", "commit"),
+    [
+        ({1: False}, 0, 5),
+        ({1: False, 2: True}, 0, 5),
+        ({1: False}, 4, 3),
+        ({1: False, 2: False}, 0, 2),
+        ({1: True, 2: False}, 0, 2),
+    ],
+)
+def test_entries_that_another_voter_may_overwrite_stay_uncommitted(is_learner_by_id, change_index, commit):
+    entries = [raft_pb2.Entry(Index=index, Term=2) for index in range(1, 6)]
+    if change_index:
+        entries[change_index - 1].Type = raft_pb2.EntryConfChange
+    member = StoppedMember(Identity(1, 9), None, HardState(2, 1, 2), entries)
+    members = {id: MemberRecord(id, is_learner=is_learner) for id, is_learner in is_learner_by_id.items()}
+    assert _commit_if_only_voter(member, 1, ClusterState(members)).hard_state.commit == commit
