@@ -41,3 +41,40 @@ def test_memory_is_returned_after_growth_or_after_a_minute(checks_in_use, checks
     program = PROGRAM.format(checks_in_use=checks_in_use, checks_after=checks_after)
     kept_bytes = int(subprocess.check_output([sys.executable, "-c", program]))
     assert kept_bytes < 10_000_000 if is_returned else kept_bytes > 40_000_000
+
+
+# `_run` installs signal handlers, so it gets a process too. After each jump of the clock, the timers that are
+# due run before that of the short sleep.
+SERVER = """
+import asyncio, signal, sys
+from pathlib import Path
+from etcdpy import embed
+from etcdpy.server.process import heap
+
+class JumpingLoop(asyncio.SelectorEventLoop):
+    skipped_s = 0.0
+    def time(self):
+        return super().time() + self.skipped_s
+
+async def main():
+    checks, ready = [], asyncio.Event()
+    heap.HeapTrimmer.check = lambda self: checks.append(self)
+    config = embed.Config.for_test(Path(sys.argv[1]))
+    running = asyncio.create_task(embed._run(config, embed.Logger.silent(), "", lambda _: ready.set()))
+    await ready.wait()
+    for _ in range(3):
+        checks.clear()
+        asyncio.get_running_loop().skipped_s += heap.CHECK_INTERVAL_S
+        await asyncio.sleep(0.001)
+        print(bool(checks))
+    signal.raise_signal(signal.SIGTERM)
+    await running
+
+with asyncio.Runner(loop_factory=JumpingLoop) as runner:
+    runner.run(main())
+"""
+
+
+def test_a_running_server_checks_the_heap_in_each_interval(tmp_path):
+    output = subprocess.check_output([sys.executable, "-c", SERVER, tmp_path], text=True, timeout=120)
+    assert output.split() == ["True"] * 3
