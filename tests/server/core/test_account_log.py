@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 from types import SimpleNamespace
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -92,3 +94,22 @@ def test_request_line_names_the_caller_and_the_key(tmp_path, flag, level):
         'compare:<target:VALUE key:"c" value_size:14 > failure:<request_put:<'
     )
     assert (len(txn["request content"]), read["response count"]) == (1027, 2)
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(("first_level", "metrics"), [("info", "basic"), ("debug", "extensive")])
+def test_request_lines_follow_a_change_of_the_log_level(tmp_path, first_level, metrics):
+    flags = ("--audit-log-path=", "--enable-pprof", f"--log-level={first_level}", f"--metrics={metrics}")
+    with audited(tmp_path, *flags) as member:
+        url = f"http://{member.server.endpoint}"
+        member.client.range(b"start")  # creates the method's counters before the first change
+        for number, level in enumerate(("info", "debug", "info", "debug", "info")):
+            body = json.dumps({"level": level}).encode()
+            urlopen(Request(f"{url}/config/local/log", body, method="PUT"), timeout=30).close()
+            member.client.put(b"key%d" % number, b"")
+            member.client.range(b"key%d" % number)
+        with urlopen(f"{url}/metrics", timeout=30) as response:
+            timed = re.findall(r'handling_seconds_count{grpc_method="Put".* (\d+)', response.read().decode())
+        contents = [line["request content"] for line in logged(member) if line["msg"] == "request stats"]
+    assert re.findall(r"key\d", "".join(contents)) == ["key1", "key1", "key3", "key3"]
+    assert timed == (["5"] if metrics == "extensive" else [])

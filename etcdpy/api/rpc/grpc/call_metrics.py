@@ -134,7 +134,9 @@ class CallMetrics:
         """Call `warn(call, seconds)` for each unary RPC slower than the threshold. Needs `Router.clock`."""
         for path, method in self._methods.items():
             if method.kind.has_one_response:
-                self._slow[path] = SlowCallWarning(threshold_s, warn)
+                slow = self._slow[path] = SlowCallWarning(threshold_s, warn)
+                for counts in self._by_method[path].values():
+                    counts.slow = slow
 
     def counts(self, method: Method | None, version: str | None) -> CallCounts:
         """Return the counters for a method and a client version."""

@@ -38,16 +38,19 @@ _SHOWN: Final[dict[str, tuple[type[Message], type[Message]]]] = {
 }
 
 
-def log_requests(router: Router, config: Config, log: Logger) -> None:
-    """Log slow RPCs if a threshold is set, and all RPCs at `debug`. Otherwise no RPC pays for timing."""
+def log_requests(router: Router, config: Config, log: Logger, *, is_always_timed: bool = False) -> None:
+    """Log slow RPCs if a threshold is set, and all RPCs at `debug`. Call this again if the level changes.
+
+    Args:
+        is_always_timed: whether the metrics need the duration of RPCs that are not logged.
+    """
     threshold_s = config.warning_unary_request_duration_s
-    is_debug = log.is_enabled_for(Level.DEBUG)
-    if (
-        threshold_s == UNARY_WARNING_S
-        and not config.is_set("warning-unary-request-duration")
-        and not is_debug
-    ):
-        return
+    if log.is_enabled_for(Level.DEBUG):
+        logged_above_s = -inf
+    elif threshold_s != UNARY_WARNING_S or config.is_set("warning-unary-request-duration"):
+        logged_above_s = threshold_s
+    else:
+        logged_above_s = inf
 
     def write(call: Call, seconds: float) -> None:
         fields = _fields(call, seconds, router.backpressure.busiest_user([call]))
@@ -57,8 +60,8 @@ def log_requests(router: Router, config: Config, log: Logger) -> None:
             log.debug("request stats", **fields)
 
     # Not the event loop's clock, which may stand still while a large response is built.
-    router.clock = time.perf_counter
-    router.metrics.set_slow_call_warning(-inf if is_debug else threshold_s, write)
+    router.clock = time.perf_counter if is_always_timed or logged_above_s < inf else None
+    router.metrics.set_slow_call_warning(logged_above_s, write)
 
 
 def _fields(call: Call, seconds: float, user: str) -> dict[str, object]:

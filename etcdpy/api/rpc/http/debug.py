@@ -47,8 +47,8 @@ _PAGE = """<html>
 _TEXT = {"X-Content-Type-Options": "nosniff"}
 
 
-def log_level_route(log: Logger) -> tuple[str, Handler]:
-    """Return the path and handler of the endpoint that changes the log level.
+def log_level_route(log: Logger, on_change: Callable[[], None] = lambda: None) -> tuple[str, Handler]:
+    """Return the path and handler of the endpoint that changes the log level and then calls `on_change`.
 
     The endpoint comes from etcd 3.4. It is enabled together with the pprof endpoints.
     """
@@ -62,6 +62,7 @@ def log_level_route(log: Logger) -> tuple[str, Handler]:
             log.level = Level.parse(level.lower() or "none")
         except BadLogSetting:
             return _message(400, f"Invalid log level {level}")
+        on_change()
         log.warn("log level changed", level=log.level.name.lower())
         return Response(204)
 

@@ -57,17 +57,19 @@ def member_listeners(
         further=methods,
     )
     router.observe = observe
-    log_requests(router, config, log)
+    is_extensive = config.metrics == EXTENSIVE
+    set_up_request_log = partial(log_requests, router, config, log, is_always_timed=is_extensive)
+    set_up_request_log()
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
     health = HealthEndpoints(member)
-    calls = partial(router.metrics.families, extensive=config.metrics == EXTENSIVE)
+    calls = partial(router.metrics.families, extensive=is_extensive)
     metrics = MetricsEndpoint((families, lambda: listeners.port.families(), calls, health.families))
     # Only these routes are also served at --listen-metrics-urls.
     probes = dict([("/metrics", metrics.handle), *health.routes()])
     rest = dict([version_route(member), vars_route(raft_status)])
     if config.enable_pprof or config.log_level == DEBUG:
-        rest |= dict([*pprof_routes(), log_level_route(log)])
+        rest |= dict([*pprof_routes(), log_level_route(log, set_up_request_log)])
     site = HttpRouter(probes | rest | dict(routes or {}), gateway, HttpAccess(config, member))
     listeners: Listeners = Listeners(config, log, router, site, HttpRouter(probes), limits)
     return listeners
