@@ -365,7 +365,15 @@ def _wait_for_place(applicant: Applicant, view: MemberList, old: MemberRecord | 
     learners = [one for one in view.members if one.is_learner and one is not old]
     if len(learners) < applicant.learners_max:
         return None
-    return Wait(f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}")
+    reached = f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}"
+    raising = f"restart this member and all others with --max-learners={len(learners) + 1}"
+    if not learners:
+        return Wait(f"{reached}. To continue, {raising}")
+    removals = " or ".join(f"`etcdpyctl member remove {one.id:x}`" for one in learners)
+    return Wait(
+        f"{reached}. A learner that is joining frees its place soon, but a read replica or a backup learner "
+        f"never does: remove it with {removals}, or {raising}"
+    )
 
 
 def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:

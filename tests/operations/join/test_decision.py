@@ -299,3 +299,10 @@ def test_every_state_of_a_cluster_of_up_to_five_voters():
 )
 def test_unknown_response_counts_as_a_history(status, body):
     assert FoundingReport.from_response(status, body).stage is Stage.USED
+
+
+@pytest.mark.parametrize("members", [(M2, M3), (M1, M2, M3)])
+def test_a_member_without_a_learners_place_names_the_ways_out(members):
+    reason = decide(JOINER, running(*members, LEARNER)).reason
+    assert f"`etcdpyctl member remove {LEARNER.id:x}`" in reason
+    assert reason.endswith("restart this member and all others with --max-learners=2")
