@@ -76,7 +76,11 @@ class Failed(Exception):
 
 
 class Simulator:
-    """One simulation run. `run(turns)` raises `Failed` if an invariant is violated."""
+    """One simulation run. `run(turns)` raises `Failed` if an invariant is violated.
+
+    Args:
+        scenario: injects the faults instead of the seed's random mix, and may change the conditions first.
+    """
 
     def __init__(
         self,
@@ -86,6 +90,7 @@ class Simulator:
         has_backup: bool = False,
         has_damage: bool = False,
         has_divergence: bool = False,
+        scenario: type[Faults] | None = None,
     ) -> None:
         self.seed = seed
         self.size = members
@@ -106,12 +111,12 @@ class Simulator:
             self.world.small_batch_wait_s = SMALL_BATCH_WAIT_S
         self._conditions = conditions = Conditions(self.world, seed)
         has_divergence = has_divergence or (
-            seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not has_backup and not has_damage
+            seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not (has_backup or has_damage or scenario)
         )
         has_one_down = seed // DIVERGENCE_SEEDS % 3 == 2
         if has_divergence:
             conditions.choose_divergence(has_one_down=has_one_down)
-        self.faults = Faults(self.world, conditions, members)
+        self.faults = (scenario or Faults)(self.world, conditions, members)
         self._backups: backups.SimBackups | None = None
         if has_backup or (seed % BACKUP_SEEDS == BACKUP_SEEDS // 2 and not has_divergence):
             self._backups = backups.SimBackups(self.world, seed)
