@@ -40,11 +40,15 @@ from etcdpy.testing.simulation import database
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.simulator import Failed, Simulator
 from tests.sim.run import size_of
+from tests.sim.scenarios import ConflictingLogs, FrozenLeader, LateMessages, Scenario, StarvedLeader
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 SEEDS_MAX = 200
+# About every second seed of a scenario finds its bugs.
+SCENARIO_SEEDS = range(1, 17)
+SCENARIO_MEMBERS = 3
 TURNS = 10_000
 
 
@@ -457,22 +461,29 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 }
 
 
-# Bugs that few seeds find: a seed that does. The search starts there, to be quick.
+# Bugs that need a rare sequence of faults, and the scenario that produces it.
+SCENARIOS: dict[str, type[Scenario]] = {
+    "confirm_reads_by_their_context": LateMessages,
+    "elect_shorter_log": ConflictingLogs,
+    "forward_revocations": FrozenLeader,
+    "promote_without_longer_leases": StarvedLeader,
+    "read_without_quorum": StarvedLeader,
+    "renew_until_stepping_down": StarvedLeader,
+    "skip_term_check": ConflictingLogs,
+}
+
+# Other bugs that few seeds find: a seed that does. The search starts there, to be quick.
 # When a change of the member makes the search long, copy the seed that `main` prints.
 FIRST_SEEDS = {
-    "confirm_reads_by_their_context": 112,
     "decode_otherwise": 2,
     "delete_in_one_step": 6,
     "flush_half_an_entry": 6,
     "forget_hard_state": 5,
     "lose_consistent_index": 5,
     "never_sync": 5,
-    "promote_without_longer_leases": 56,
     "read_before_applied": 7,
     "read_locally_on_learner": 8,
-    "read_without_quorum": 56,
     "renew_locally_on_learner": 27,
-    "renew_until_stepping_down": 98,
     "repeat_post_on_closed_connection": 3,
     "send_without_comparing": 14,
     "skip_unreadable_entries": 2,
@@ -481,18 +492,28 @@ FIRST_SEEDS = {
 }
 
 
-def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:
+def simulators_for(name: str) -> Iterator[Simulator]:
+    """Yield the runs that search for a bug, one for each seed."""
+    if name in SCENARIOS:
+        for seed in SCENARIO_SEEDS:
+            yield Simulator(seed, SCENARIO_MEMBERS, scenario=SCENARIOS[name])
+    else:
+        first = FIRST_SEEDS.get(name, 1)
+        for seed in (*range(first, SEEDS_MAX + 1), *range(1, first)):
+            yield Simulator(seed, size_of(seed))
+
+
+def seeds_until_found(name: str) -> tuple[int, str]:
     """Return after how many seeds the bug was found (0 if it was not), and the failure."""
-    first = FIRST_SEEDS.get(name, 1)
     with ExitStack() as stack:
         stack.enter_context(MUTATIONS[name]())
-        for count, seed in enumerate((*range(first, seeds_max + 1), *range(1, first)), 1):
+        for count, simulator in enumerate(simulators_for(name), 1):
             try:
-                Simulator(seed, size_of(seed)).run(turns)
+                simulator.run(TURNS)
             except Failed as failed:
                 if isinstance(failed.cause, AttributeError | TypeError):
                     raise  # the patch no longer fits the code
-                return count, f"seed {seed}, turn {failed.turn}: {failed}"
+                return count, f"seed {failed.seed}, turn {failed.turn}: {failed}"
     return 0, ""
 
 

@@ -7,28 +7,32 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.sim.mutations import MUTATIONS, SEEDS_MAX, TURNS, seeds_until_found
+from etcdpy.testing.simulation.simulator import Simulator
+from tests.sim.mutations import (
+    MUTATIONS,
+    SCENARIO_MEMBERS,
+    SCENARIO_SEEDS,
+    SCENARIOS,
+    SEEDS_MAX,
+    TURNS,
+    seeds_until_found,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from tests.sim.scenarios import Scenario
+
 pytestmark = pytest.mark.patches
 
-# These bugs take many seeds or turns. The first only has an effect if a disconnected leader receives a read
-# between its successor's first write and its own resignation.
+# These bugs take a scenario, or many seeds or turns.
 RARE = frozenset(
     {
-        "read_without_quorum",
-        "confirm_reads_by_their_context",
-        "renew_until_stepping_down",
-        "promote_without_longer_leases",
+        *SCENARIOS,
         "renew_locally_on_learner",
         "propose_again_as_new_request",
-        "forward_revocations",
-        "skip_term_check",
         "forget_hard_state",
         "flush_half_an_entry",
-        "elect_shorter_log",
     }
 )
 
@@ -43,6 +47,17 @@ def test_a_mutation_is_found(name: str, record_property: Callable[[str, object],
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_mutation_is_found(name: str, record_property: Callable[[str, object], None]) -> None:
     assert_found(name, record_property)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(20 * len(SCENARIO_SEEDS))
+@pytest.mark.parametrize("scenario", dict.fromkeys(SCENARIOS.values()))
+def test_a_scenario_passes_without_a_mutation(scenario: type[Scenario]) -> None:
+    """A scenario that failed by itself would seem to find every bug."""
+    for seed in SCENARIO_SEEDS:
+        simulator = Simulator(seed, SCENARIO_MEMBERS, scenario=scenario)
+        simulator.run(TURNS)
+        assert len(simulator.raft_checker.leader_by_term) > 1, f"seed {seed} has not replaced a leader"
 
 
 def assert_found(name: str, record_property: Callable[[str, object], None]) -> None:
