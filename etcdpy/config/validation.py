@@ -113,14 +113,21 @@ def check(config: Config) -> None:
         raise ConfigError("--enable-console needs --enable-grpc-gateway")
 
 
+def empty_join_warning(config: Config) -> str | None:
+    """Return a warning if a new member creates a cluster only because a template left `--join` empty.
+
+    It is no error, because a template may do that on purpose for the first member.
+    """
+    if not config.is_set("join") or config.join or config.has_initial_cluster:
+        return None
+    return (
+        "--join or ETCD_JOIN is empty, so this member creates a new cluster of its own. To join a cluster "
+        "instead, stop the member, move its data directory away, and give that cluster's client URLs"
+    )
+
+
 def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
     """Return the initial cluster for a new member. Raises ConfigError if the flag is missing or invalid."""
-    if config.is_set("join") and not config.join and not config.has_initial_cluster:
-        # The default initial cluster would be a second cluster beside the one that the member should join.
-        raise ConfigError(
-            "--join or ETCD_JOIN is empty, and this member has no data: give it the client URLs of the "
-            "cluster. To create a new cluster instead, remove the setting or add --initial-cluster"
-        )
     try:
         urls_by_name = config.initial_urls_by_name
     except BadUrl as error:

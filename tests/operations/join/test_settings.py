@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -169,22 +170,27 @@ def test_an_embedded_read_replica_neither_joins_nor_requests_its_promotion(tmp_p
         ([], {}, "join:"),
     ],
 )
-def test_an_empty_value_creates_no_cluster_by_default(tmp_path, flags, environment, file):
+def test_an_empty_value_creates_a_cluster_with_a_warning(tmp_path, capsys, flags, environment, file):
     if file:
         (tmp_path / "config.yml").write_text(file)
         flags = [f"--config-file={tmp_path / 'config.yml'}"]
     explicit = load(flags, environment, []).explicit
     config = replace(Config.for_test(tmp_path / "data"), explicit=explicit)
+    log = tmp_path / "log"
+    config = replace(config, log_outputs=(str(log),), log_level="warn")
+    warning = "--join or ETCD_JOIN is empty"
 
-    async def start_and_stop(config):
-        async with embed.member(config):
-            pass
+    async def start_and_stop():
+        with closing(Logger.from_config(config)) as logger:
+            await (await embed.start(config, logger)).stop()
 
-    assert not config_check.report(config, [])
-    with pytest.raises(ConfigError, match="--join or ETCD_JOIN is empty"):
-        asyncio.run(start_and_stop(config))
-    asyncio.run(start_and_stop(replace(config, explicit=explicit | {"initial-cluster"})))
-    asyncio.run(start_and_stop(config))  # now the member has data
+    assert config_check.report(replace(config, explicit=explicit | {"initial-cluster"}), [])
+    assert warning not in "".join(capsys.readouterr())
+    assert config_check.report(config, [])
+    assert warning in "".join(capsys.readouterr())
+    for _ in range(2):  # the second time, the member has data
+        asyncio.run(start_and_stop())
+        assert log.read_text().count(warning) == 1
 
 
 def test_an_empty_variable_is_ignored_beside_a_config_file(tmp_path):
