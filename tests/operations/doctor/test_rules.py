@@ -31,6 +31,7 @@ from etcdpy.operations.doctor.pages import PAGES, page_of
 from etcdpy.operations.doctor.report import Program, Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.repair.repair import SOURCES_DIFFER
 
 DAY = 86_400
 NOW = 1000 * DAY
@@ -143,6 +144,42 @@ def test_repairs_and_the_last_pass_of_the_scrubber_are_reported():
     assert codes(member(1, **checked(scrubbed_at=0))) == ""
     (note,) = report(member(1, **checked()), member(2, **checked(scrub_findings=2)), member(3)).notes
     assert note.endswith("m1 1m0s ago, no findings; m2 1m0s ago, 2 findings.")
+    (note,) = report(member(1, **checked(scrub_findings=1))).notes
+    assert note.endswith("m1 1m0s ago, 1 finding.")
+
+
+def test_an_outvoted_member_loses_only_its_database_and_the_page_is_named_once():
+    found = report(member(1), member(2), member(3, **checked(is_outvoted=True, obstacle=SOURCES_DIFFER)))
+    (finding,) = found.findings
+    assert "move only its member/snap/db away" in finding.remedy
+    assert "--join" not in finding.remedy
+    assert "members-differ.md" not in finding.remedy
+    assert "".join(report_text(found, has_borders=False).split()).count("members-differ.md") == 1
+
+
+@pytest.mark.parametrize(
+    ("expected", "third"),
+    [
+        ("split-cluster", lambda: member(3, {"raftTerm": 9})),
+        (
+            "different-clusters",
+            lambda: replace(silent(3, Cause.CLOSED_PORT), peer_answer=PeerAnswer(cluster_id=8)),
+        ),
+        ("different-histories", lambda: member(3, {"leader": 0}, {"history_id": 2}, contact=NO_READ)),
+    ],
+)
+def test_the_writes_of_the_other_side_are_copied_before_its_data_is_moved(expected, third):
+    others = [member(number, metrics={"connected_peers": frozenset({1, 2})}) for number in (1, 2)]
+    (remedy,) = (one.remedy for one in report(*others, third()).findings if one.code == expected)
+    assert remedy.index("Copy the other side's writes") < remedy.index("move their data directories away")
+
+
+@pytest.mark.parametrize("cause", [Cause.CLOSED_PORT, Cause.NO_RESPONSE])
+def test_a_cluster_in_which_no_member_responds_leads_to_the_page_on_the_quorum(cause):
+    seen = Observations(now=NOW, endpoints=(silent(1, cause).contact,))
+    (finding,) = judge(seen).findings
+    assert finding.code == cause
+    assert "docs/operate/lost-quorum.md" in finding.remedy
 
 
 def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():

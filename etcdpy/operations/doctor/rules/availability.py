@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from etcdpy.operations.doctor.causes import Cause
+from etcdpy.operations.doctor.pages import page_of
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
@@ -16,6 +18,9 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.doctor.observations import Observations
 
+# How a member that has stopped, or has restarted without a quorum, appears to a client.
+_WITHOUT_QUORUM: Final = (Cause.CLOSED_PORT, Cause.NO_RESPONSE)
+
 
 def check_endpoints(seen: Observations) -> Iterator[Finding]:
     """Report a failed login, and failed endpoints that are not already reported as members."""
@@ -23,7 +28,10 @@ def check_endpoints(seen: Observations) -> Iterator[Finding]:
     of_members = [member.contact for member in seen.members]
     for contact in seen.endpoints:
         if (failure := contact.failure) is not None and contact not in of_members:
-            yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", failure.remedy)
+            remedy = failure.remedy
+            if failure.cause in _WITHOUT_QUORUM and all(one.failure for one in seen.endpoints):
+                remedy += f" If half of the voters or more are gone, follow {page_of('no-quorum')}."
+            yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", remedy)
     if (failure := seen.login_failure) is not None:
         yield Finding(Severity.FAILING, failure.cause, f"No access: {failure.text}.", failure.remedy)
 

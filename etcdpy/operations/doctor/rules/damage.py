@@ -46,12 +46,16 @@ def check_damage(seen: Observations) -> Iterator[Finding]:
 def describe_scrubs(seen: Observations) -> Iterator[str]:
     """Yield a note on when the members' last checks of their databases ended, and on what they found."""
     passes = [
-        f"{member.label} {_age(one.scrubbed_at, seen)} ago, {one.scrub_findings or 'no'} findings"
+        f"{member.label} {_age(one.scrubbed_at, seen)} ago, {_count_findings(one.scrub_findings)}"
         for member in seen.members
         if member.metrics is not None and (one := member.metrics.integrity).scrubbed_at
     ]
     if passes:
         yield f"The last checks of the databases: {'; '.join(passes)}."
+
+
+def _count_findings(count: int) -> str:
+    return "1 finding" if count == 1 else f"{count or 'no'} findings"
 
 
 def is_halted(member: SeenMember) -> bool:

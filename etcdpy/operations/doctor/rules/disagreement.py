@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.operations.doctor.pages import page_of
 from etcdpy.operations.doctor.report import Finding, Severity
 
 if TYPE_CHECKING:
@@ -11,12 +12,20 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.doctor.observations import Observations, SeenMember
 
-CHOOSE_AND_REPLACE: Final = (
+_CHOOSE: Final = (
     "Keep a copy of each member's data, and compare the keys to find out which is right. The majority may be "
-    "wrong, and so may a higher revision: a member that was restored alone can apply writes twice. Move the "
-    "leadership to a correct member. Then, one at a time, stop each wrong one, move its data directory away, "
-    "and start it with --join."
+    "wrong, and so may a higher revision: a member that was restored alone can apply writes twice."
 )
+CHOOSE_AND_REPLACE: Final = (
+    f"{_CHOOSE} The manual then has the steps for each case: a wrong member loses only member/snap/db, but "
+    "one of etcd or of an earlier release is replaced."
+)
+_CHOOSE_FOR_OUTVOTED: Final = (
+    f"{_CHOOSE} If the majority is right, stop this member, move only its member/snap/db away, and start it "
+    "as usual, but without --auto-maintenance=false. Otherwise keep its data, and follow the manual."
+)
+# A member's own explanation can end with the page that the report names anyway.
+_PAGE_REFERENCE: Final = f", see {page_of('outvoted-member')}"
 
 
 def check_outvoted(seen: Observations) -> Iterator[Finding]:
@@ -31,8 +40,9 @@ def check_outvoted(seen: Observations) -> Iterator[Finding]:
         if integrity.is_damaged and not integrity.obstacle:
             level, remedy = Severity.WARNING, "Wait: it is being repaired. Check its disk and its memory."
         else:
-            reason = f", because {integrity.obstacle}" if integrity.obstacle else ""
-            level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {CHOOSE_AND_REPLACE}"
+            obstacle = integrity.obstacle.removesuffix(_PAGE_REFERENCE)
+            reason = f", because {obstacle}" if obstacle else ""
+            level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {_CHOOSE_FOR_OUTVOTED}"
         yield Finding(level, "outvoted-member", text, remedy, (member.id,))
 
 

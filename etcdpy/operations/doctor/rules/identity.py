@@ -24,8 +24,9 @@ if TYPE_CHECKING:
 # The reported start time of one process varies by less than this between requests.
 START_JITTER_S: Final = 2.0
 _KEEP_ONE: Final = (
-    "Stop the members that you do not keep, move their data directories away, and start them with --join. If "
-    "you keep a minority that has no quorum, first recover the cluster from one of its members."
+    "Copy the other side's writes to the side that you keep. Only then stop the members that you do not "
+    "keep, move their data directories away, and start them with --join. If you keep a minority that has no "
+    "quorum, first recover the cluster from one of its members."
 )
 
 
@@ -83,8 +84,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
             "split-cluster",
             f"The cluster has {len(sides)} leaders, and each accepts writes: {groups}.",
             "Stop the clients, and do not reconnect the sides: each has writes that the other lacks. Save a "
-            "snapshot of each side, and copy the new and changed keys to the side that you keep. Remove "
-            f"--force-new-cluster everywhere. {_KEEP_ONE}",
+            f"snapshot of each side. Remove --force-new-cluster everywhere. {_KEEP_ONE}",
             tuple(one.member_id for side in sides[1:] for one in side),
         )
     for side in sides:
@@ -116,7 +116,8 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
                 "duplicate-member",
                 f"Two processes run as {_label(one.member_id, seen)}: at {one.url} and at {other.url}.",
                 "One runs on a copy of the data directory. Stop the clients, and save a snapshot of both. "
-                "Stop the copy and keep its directory: it can have writes that the other lacks.",
+                "Stop the copy and keep its directory: it can have writes that the other lacks. Copy those "
+                "writes to the cluster.",
                 (one.member_id,),
             )
     ids = {member.id for member in seen.members}
@@ -127,8 +128,8 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
                 "removed-member",
                 f"{contact.url} runs as member {contact.member_id:x}, which the cluster no longer lists.",
                 "Stop it, and take it out of the clients' endpoints. Keep its data directory: after "
-                "--force-new-cluster it can have writes that the cluster lacks. To use it again, move the "
-                "directory away and start it with --join.",
+                "--force-new-cluster it can have writes that the cluster lacks. Copy those writes to the "
+                "cluster. To use it again after that, move the directory away and start it with --join.",
                 (contact.member_id,),
             )
 
