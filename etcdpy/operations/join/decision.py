@@ -51,7 +51,7 @@ QUOTA_MARGIN_PERCENT = 10
 
 @dataclass(frozen=True, slots=True)
 class Applicant:
-    """The settings of the member that wants to join.
+    """A member that wants to join a cluster, as its flags describe it.
 
     Attributes:
         founding: the cluster that it may bootstrap.
