@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
@@ -37,7 +38,8 @@ class Audit:
     """
 
     def __init__(self, config: Config, log: Logger) -> None:
-        self._log = log.bind(path=config.audit_log_path)
+        # A bound logger would keep its level when the member's level is changed.
+        self._warn = partial(log.warn, path=config.audit_log_path)
         size_megabytes = config.audit_log_maxsize or ROTATED_MEGABYTES_DEFAULT
         rotation = Rotation(size_megabytes=size_megabytes, backups_max=config.audit_log_maxbackup)
         try:
@@ -75,15 +77,13 @@ class Audit:
             return
         self._recorder.end_period()
         if self._writer.is_failing:
-            self._log.warn("cannot write the audit log; its lines wait in memory")
+            self._warn("cannot write the audit log; its lines wait in memory")
         self._warn_of_lost_lines(self._recorder.dropped_lines)
 
     def _warn_of_lost_lines(self, total: int) -> None:
         count, self._logged_lines = total - self._logged_lines, total
         if count:
-            self._log.warn(
-                "dropped audit lines because the output was blocked or failed", dropped_lines=count
-            )
+            self._warn("dropped audit lines because the output was blocked or failed", dropped_lines=count)
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics. A member without an audit log has none of them."""

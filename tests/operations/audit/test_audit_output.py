@@ -15,7 +15,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.config.logs import outputs
-from etcdpy.config.logs.logger import Logger
+from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
 from etcdpy.operations.audit import operations, output
 from etcdpy.operations.audit.audit import Audit
@@ -30,9 +30,9 @@ from tests.support.waiting import eventually
 class Log:
     """An audit log without a member."""
 
-    def __init__(self, path, **settings):
+    def __init__(self, path, member_log=None, **settings):
         async def open_log():
-            return Audit(Config(audit_log_path=str(path), **settings), Logger.silent())
+            return Audit(Config(audit_log_path=str(path), **settings), member_log or Logger.silent())
 
         self.audit = asyncio.run(open_log())
         self.recorder = self.audit._recorder
@@ -52,6 +52,19 @@ class Log:
 def events_of(lines):
     """Return how many events the lines stand for."""
     return sum(line.get("count", 1) for line in lines)
+
+
+def test_warnings_follow_a_change_of_the_log_level(tmp_path):
+    lines = []
+    member_log = Logger(Level.ERROR, [SimpleNamespace(write=lines.append)])
+    log = Log(tmp_path / "audit.log", member_log)
+    for total, level in enumerate((Level.ERROR, Level.WARN, Level.ERROR), start=1):
+        member_log.level = level
+        log.audit._warn_of_lost_lines(total)
+    log.close()
+    (line,) = map(json.loads, lines)
+    assert (line["path"], line["dropped-lines"]) == (str(tmp_path / "audit.log"), 1)
+    assert "audit" in line["caller"]
 
 
 def test_every_rpc_is_recorded_or_exempt(tmp_path):
