@@ -54,6 +54,11 @@ class Standing:
         """Whether the search for a cause of each difference has ended without a result."""
         return all(difference.is_unexplained for difference in self._stored.differences.values())
 
+    @property
+    def has_seen_difference(self) -> bool:
+        """Whether a difference was seen since the start. A stored one may be that of a file that is gone."""
+        return bool(self._differed_at)
+
     def differs_from(self, member_id: int) -> bool:
         """Return whether this member or that peer knows of a difference between the two."""
         return member_id in self._stored.differences or self._is_accused_by(member_id)
@@ -140,6 +145,13 @@ class Standing:
             remedy=MANUAL,
         )
 
+    def _log_majority(self) -> None:
+        log, majority = self._member.log, [f"{member_id:x}" for member_id in self._stored.majority]
+        if self.has_seen_difference:
+            log.error("stepping aside, because a majority has other data", majority=majority)
+        else:
+            log.warn("staying aside until the data is compared with the majority again", majority=majority)
+
     # Decisions.
 
     def update(self) -> None:
@@ -157,8 +169,7 @@ class Standing:
         damage.is_disputed = not stored.may_be_copied(member.member_id, self._reports)
         stored.save()
         if stored.majority and not damage.is_outvoted:
-            majority = [f"{member_id:x}" for member_id in stored.majority]
-            member.log.error("stepping aside, because a majority has other data", majority=majority)
+            self._log_majority()
         elif damage.is_outvoted and not stored.majority:
             member.log.info("no majority contradicts this member any more")
         damage.set_opponents(sorted(stored.differences), bool(stored.majority))

@@ -169,7 +169,8 @@ class Repair:
         if damage.is_found:
             self._repair(healthy, set(health.values()))
         else:
-            self._report(UNEXPLAINED if damage.is_outvoted and self._standing.is_scrubbed else "")
+            is_unexplained = self._standing.has_seen_difference and self._standing.is_scrubbed
+            self._report(UNEXPLAINED if damage.is_outvoted and is_unexplained else "")
 
     def _repair(self, healthy: list[int], reported: set[Health]) -> None:
         sources = list(filter(self._standing.may_be_replaced_by, healthy))

@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import ConfChange, ConfChangeType
 from etcdpy.server.agreement import comparison
@@ -272,6 +273,30 @@ def test_moving_the_file_away_gets_an_outvoted_member_the_data_of_the_majority()
     scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
     assert not damage(scene.move_file_away(scene.wrong)).has_file
     scene.await_agreement()
+
+
+def test_a_database_that_is_rebuilt_from_the_log_is_not_blamed_for_the_old_difference():
+    scene = Scene()
+    scene.go_wrong(scene.wrong, "skipped entry")
+    scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
+    with patch.object(Logger, "error") as error:
+        with patch.object(comparison.Comparison, "tick"):
+            rebuilt = scene.move_file_away(scene.wrong)
+            rebuilt.machine.database.is_faulty = True  # `Scene` has changed the digest in between
+            scene.run_for(5)
+            assert (damage(rebuilt).has_file, damage(rebuilt).is_outvoted) == (True, True)
+            assert obstacle(rebuilt) == ""
+        scene.await_agreement()
+    assert {call.args[0] for call in error.call_args_list} == {"the data differs from that of a peer"}
+
+
+def test_a_member_that_still_differs_after_a_restart_waits_for_a_person_again():
+    scene = Scene()
+    scene.go_wrong(scene.wrong, "skipped entry")
+    scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
+    wrong = scene.restart(scene.wrong)
+    scene.run_for(5)
+    assert obstacle(wrong) == UNEXPLAINED
 
 
 def test_later_damage_does_not_explain_a_difference():
