@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 # The log does not know the size of the cluster. A restored member would not fit the others' history.
 WAY_OUT = (
     "If the cluster has other members, remove this one and add it again with an empty data directory. "
-    "If it is the only member, run `etcdpyutl salvage DATA-DIR --data-dir=NEW` or restore a snapshot."
+    "If it is the only member, run `etcdpyutl salvage DATA-DIR --data-dir=NEW` or restore a backup."
 )
 _START_OVER = f"Nothing was changed. {WAY_OUT}"
 
