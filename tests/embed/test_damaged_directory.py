@@ -34,12 +34,13 @@ if TYPE_CHECKING:
 PAGE_BYTES = 4096
 
 
-def run_member(directory: Path, puts: int, token: str = "etcd-cluster") -> None:
+def run_member(directory: Path, puts: int, token: str = "etcd-cluster", snapshot_count: int = 10_000) -> None:
     """Start a member, write `puts` keys, and stop it."""
 
     async def run() -> None:
         config = Config.for_test(directory)
         config.initial_cluster_token = token
+        config.snapshot_count = snapshot_count
         server = await embed.start(config, Logger.silent())
         try:
             for number in range(puts):
@@ -66,6 +67,31 @@ def test_database_without_a_log_is_refused(directory: Path) -> None:
     assert not (directory / "member" / "wal").exists(), "a second start would find a log"
     with pytest.raises(DataDirectoryError, match="there is no log"):
         run_member(directory, 1)
+
+
+def test_failed_rebuild_says_to_put_the_database_back(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    run_member(directory, 30, snapshot_count=10)
+    database = directory / "member" / "snap" / "db"
+    database.rename(tmp_path / "moved.db")
+    with pytest.raises(DataDirectoryError, match=r"put member/snap/db back .* Then keep .*etcdpyutl salvage"):
+        run_member(directory, 1)
+    (tmp_path / "moved.db").replace(database)
+    run_member(directory, 1)
+
+
+@pytest.mark.parametrize("part", ["wal", "snap/db"])
+def test_a_refused_start_leaves_no_file_open(directory: Path, tmp_path: Path, part: str) -> None:
+    run_member(tmp_path / "other", 40, token="another")
+    own, foreign = directory / "member" / part, tmp_path / "other" / "member" / part
+    own.rename(tmp_path / "own")
+    foreign.rename(own)
+    with pytest.raises(DataDirectoryError):
+        run_member(directory, 1)
+    own.rename(foreign)
+    (tmp_path / "own").rename(own)
+    run_member(directory, 1)
+    run_member(tmp_path / "other", 1, token="another")
 
 
 def test_shorter_log_of_another_member_is_refused(directory: Path, tmp_path: Path) -> None:

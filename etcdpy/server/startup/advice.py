@@ -15,11 +15,19 @@ _REPLACE = "remove this member from the cluster and add it again with an empty d
 _SALVAGE = "etcdpyutl salvage"
 
 
-def way_out(data_dir: Path, wal_dir: Path | None, *, is_alone: bool | None, has_log: bool = True) -> str:
+def way_out(
+    data_dir: Path,
+    wal_dir: Path | None,
+    *,
+    is_alone: bool | None,
+    has_log: bool = True,
+    has_database: bool = True,
+) -> str:
     """Return the advice as sentences, without the last period.
 
     Args:
         is_alone: whether the member has the only copy of the data. None if that is unknown.
+        has_database: False if the file is missing or outdated, as after an attempt to rebuild it.
     """
     command = f"{_SALVAGE} {quote(str(data_dir))} --data-dir=NEW"
     is_log_apart = wal_dir not in (None, data_dir / "member" / "wal")
@@ -30,6 +38,8 @@ def way_out(data_dir: Path, wal_dir: Path | None, *, is_alone: bool | None, has_
     if is_log_apart:
         command += " --wal-dir=NEW_WAL_DIR"
     rescue = f"keep what is intact with `{command}`, or restore a backup"
+    if not has_database:
+        rescue = f"put member/snap/db back if it was moved away. Then {rescue}"
     if is_alone is None:
         return f"If the cluster has other voting members, {_REPLACE}. If this is the only one, {rescue}"
     return f"No other member can replace this data: {rescue}" if is_alone else _REPLACE.capitalize()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
+from contextlib import ExitStack
 from dataclasses import dataclass
 from struct import Struct
 from typing import TYPE_CHECKING
@@ -227,6 +228,16 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         wal.WalError: the WAL is damaged.
         BackendError: the database cannot be read.
     """
+    # Open files stay locked, so a program that embeds the member could not start it again after an error.
+    with ExitStack() as opened:
+        parts = _open_parts(config, log, cluster, platform, opened)
+        opened.pop_all()
+    return parts
+
+
+def _open_parts(
+    config: Config, log: Logger, cluster: Cluster | None, platform: Platform, opened: ExitStack
+) -> MemberParts:
     where = layout(config)
     files, databases, limits = platform.files, platform.databases, platform.limits
     is_new = not wal.exists(where.wal_dir, files=files)
@@ -237,6 +248,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot_files.remove_temporary_files()
     snapshot, wal_log, recovered = _open_log(config, log, files, limits, snapshot_files)
+    opened.callback(wal_log.close)
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
     identity = _identity(recovered.metadata)
     try:
@@ -245,6 +257,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         state = _stand_in_state(config, platform, snapshot, recovered, error)
         member_log.found_damage(log, state.damage.findings[0])
     backend = state.backend
+    opened.callback(backend.abandon)
     _check_version(state)
     is_alone = state.membership.conf_state().voters == [identity.member_id]
     if is_alone or config.force_new_cluster:
@@ -254,6 +267,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
         snapshot, wal_log, recovered = _open_log(config, log, files, limits, snapshot_files)
+        opened.callback(wal_log.close)
     # Force pre-vote for a `--join` member that is still in the bootstrap term. Campaigning on its own would
     # raise its term, and the other founding members would mistake that for an existing cluster.
     is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
@@ -296,7 +310,7 @@ def _open_state(config: Config, platform: Platform, identity: Identity, snapshot
                 # Left by `etcdpyutl migrate` or an etcd snapshot. A member uses the cluster version instead.
                 backend.delete(Bucket.META, STORAGE_VERSION)
             return build_state(config, backend, platform)
-    except BackendCorrupt:
+    except BaseException:
         backend.abandon()
         raise
 
@@ -322,8 +336,9 @@ def _stand_in_state(
             backend.stop_writing()
             return state
         backend.abandon()
-    kind = LostDatabase if isinstance(error, LostDatabase) else BackendCorrupt
-    raise kind(f"{error}. {way_out(config.data_dir, config.wal_dir, is_alone=is_alone)}") from error
+    is_lost = isinstance(error, LostDatabase)
+    advice = way_out(config.data_dir, config.wal_dir, is_alone=is_alone, has_database=not is_lost)
+    raise (LostDatabase if is_lost else BackendCorrupt)(f"{error}. {advice}") from error
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
@@ -407,7 +422,6 @@ def _check_version(state: State) -> None:
     membership = state.membership
     own, found = Version.parse(ETCD_VERSION), membership.cluster_version
     if found is not None and membership.downgrade is None and found > Version(own.major, own.minor):
-        state.backend.abandon()
         raise DataDirectoryError(
             "invalid downgrade; server version is lower than determined cluster version "
             f"({own.short}, {found.short})"
