@@ -169,10 +169,12 @@ class Server:
             runtime = Runtime(config, log, cluster, platform, self._fail)
         self._runtime, self._platform = runtime, platform
         self.member = runtime.member
-        kernel = (
-            None if config.unsafe_no_fsync else open_kernel_sync(loop.add_reader, self._loop.remove_reader)
-        )
-        self._disk = LogWriter(loop.call_from_thread, kernel=kernel)
+        try:
+            self._disk = self._open_log_writer(loop)
+        except BaseException:  # no descriptor or thread is left
+            runtime.storage.close()
+            self.member.state.backend.abandon()
+            raise
         host = LocalMemberAdapter(runtime, databases.received)
         self.peers = PeerPort(host, self.member, log, tls)
         transport = self.peers.transport
@@ -198,6 +200,12 @@ class Server:
         self._advancer: asyncio.Task[None] | None = None
         self._listeners: Listeners | None = None
         self._tracing: Tracing | None = None
+
+    def _open_log_writer(self, loop: MemberLoop) -> LogWriter:
+        if self.config.unsafe_no_fsync:
+            return LogWriter(loop.call_from_thread)
+        kernel = open_kernel_sync(loop.add_reader, self._loop.remove_reader)
+        return LogWriter(loop.call_from_thread, kernel=kernel)
 
     @property
     def client_urls(self) -> list[str]:
@@ -431,18 +439,22 @@ class Server:
         self._logins_pool.shutdown(wait=False, cancel_futures=True)
         self._disk.close_kernel()
         await self._loop.run_in_executor(None, self._disk.close)
-        self._runtime.storage.close()
-        backend = self.member.state.backend
-        if self._is_broken:
-            backend.abandon()  # unflushed changes are replayed from the WAL
-        else:
-            try:
-                backend.close()
-            except (BackendFull, BackendCorrupt) as error:
-                self.log.warn("final flush failed; the latest changes are only in the WAL", error=error)
-        os.close(self.lock)
+        self._close_files()
         if self._tracing is not None:
             await self._tracing.close()
+
+    def _close_files(self) -> None:
+        """Flush and unlock the data directory. It is also unlocked if the disk fails."""
+        backend = self.member.state.backend
+        try:
+            self._runtime.storage.close()
+            if not self._is_broken:
+                backend.close()
+        except (BackendFull, BackendCorrupt) as error:
+            self.log.warn("final flush failed; the latest changes are only in the WAL", error=error)
+        finally:
+            backend.abandon()  # unflushed changes are replayed from the WAL
+            os.close(self.lock)
 
 
 async def start(

@@ -456,7 +456,11 @@ def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
                 f"backend is at index {index}, before the raft snapshot at {snapshot_index}: {error}"
             ) from error
         backend = databases.open()
-    databases.clean()
+    try:
+        databases.clean()
+    except OSError:
+        backend.abandon()
+        raise
     return backend
 
 

@@ -128,11 +128,13 @@ class Listeners:
         protocols = ServedProtocols.GRPC if config.listen_client_http_urls else ServedProtocols.ALL
         self.urls = await self._bind_all(config.listen_client_urls, protocols, self.port)
         self.http_urls = await self._bind_all(config.listen_client_http_urls, ServedProtocols.HTTP, self.port)
-        servers, self._servers = self._servers, []
+        # All stay in `_servers` until the last is bound, so that `stop` closes them after a failure.
+        client_servers = len(self._servers)
         self.metrics_urls = await self._bind_all(
             config.listen_metrics_urls, ServedProtocols.HTTP, self._metrics_port
         )
-        self._metrics_servers, self._servers = self._servers, servers
+        self._metrics_servers = self._servers[client_servers:]
+        del self._servers[client_servers:]
 
     async def _bind_all(self, urls: Iterable[Url], protocols: ServedProtocols, port: Port) -> list[str]:
         def plain() -> asyncio.Protocol:
