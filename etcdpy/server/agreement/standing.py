@@ -150,7 +150,7 @@ class Standing:
         if self.has_seen_difference:
             log.error("stepping aside, because a majority has other data", majority=majority)
         else:
-            log.warn("staying aside until the data is compared with the majority again", majority=majority)
+            log.warn("staying aside, because a majority had other data before the start", majority=majority)
 
     # Decisions.
 

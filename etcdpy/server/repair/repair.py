@@ -45,6 +45,11 @@ UNEXPLAINED = (
     "its data differs from that of other members, and no damage of its own explains that: "
     f"decide which data is right, {MANUAL}"
 )
+NOT_COMPARED = "its data has not been compared since its start"
+NO_MAJORITY = (
+    "it has no database, and no member of the majority that outvoted it is healthy: start them. "
+    f"If they are running, decide which of them is right, {MANUAL}"
+)
 SOURCES_DIFFER = f"the data of the other members differs: decide which data is right, {MANUAL}"
 
 
@@ -168,9 +173,10 @@ class Repair:
         maybe_hand_over(member, health)
         if damage.is_found:
             self._repair(healthy, set(health.values()))
+        elif damage.is_outvoted and not self._standing.has_seen_difference:
+            self.obstacle = NOT_COMPARED  # not logged, because it usually ends within seconds
         else:
-            is_unexplained = self._standing.has_seen_difference and self._standing.is_scrubbed
-            self._report(UNEXPLAINED if damage.is_outvoted and is_unexplained else "")
+            self._report(UNEXPLAINED if damage.is_outvoted and self._standing.is_scrubbed else "")
 
     def _repair(self, healthy: list[int], reported: set[Health]) -> None:
         sources = list(filter(self._standing.may_be_replaced_by, healthy))
@@ -192,6 +198,8 @@ class Repair:
     def _find_obstacle(self, healthy: list[int], sources: list[int], reported: set[Health]) -> str:
         member, damage = self._member, self._member.state.damage
         if damage.opponents and not sources and (healthy or damage.is_disputed):
+            if damage.is_outvoted and not damage.has_file and not healthy:
+                return NO_MAJORITY
             return UNEXPLAINED if self._standing.is_scrubbed or damage.is_halted else "it is being checked"
         if not healthy and Health.DISPUTED in reported:
             return SOURCES_DIFFER

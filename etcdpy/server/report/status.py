@@ -106,7 +106,7 @@ def _damage_texts(state: State) -> list[str]:
         for one in findings[:FINDINGS_SHOWN]
     ]
     if len(findings) > FINDINGS_SHOWN:
-        texts.append(f"{DAMAGED}{len(findings)} findings in all")
+        texts.append(f"{DAMAGED}at least {len(findings)} findings")
     texts += [f"{DIFFERS}{member_id:x}" for member_id in state.damage.opponents]
     if state.damage.is_stalled:
         texts.append(STALLED)

@@ -17,7 +17,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut, MessageTxn, ranges_read
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.base.proposals import Result
-from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
+from etcdpy.server.repair.repair import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.key_index import LIVE_BYTES
@@ -207,7 +207,7 @@ class DivergenceOperator(Operator):
         if machine is None or machine.process is None:
             return
         background, damage = machine.process.runtime.background, machine.process.member.state.damage
-        is_waiting = background.repair.obstacle == UNEXPLAINED
+        is_waiting = background.repair.obstacle in (UNEXPLAINED, NO_MAJORITY)
         if not machine.database.is_faulty:
             # Its database was moved away, but the majority that outvoted it may have lost a database too.
             if is_waiting and not damage.has_file and self._has_few_voters(machine.process):
@@ -234,7 +234,8 @@ class DivergenceOperator(Operator):
         """Return whether the other voters that wait for no decision are less than a majority."""
         running = filter(None, (one.process for one in self._world.machines.values()))
         obstacles = {one.machine.id: one.runtime.background.repair.obstacle for one in running}
-        waiting = {one for one, obstacle in obstacles.items() if obstacle in (UNEXPLAINED, SOURCES_DIFFER)}
+        decisions = (UNEXPLAINED, NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER)
+        waiting = {one for one, obstacle in obstacles.items() if obstacle in decisions}
         voters = set(faulty.member.node.conf_state.voters)
         return 2 * len(voters - waiting - {faulty.machine.id}) <= len(voters)
 

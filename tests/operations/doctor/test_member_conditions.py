@@ -7,6 +7,7 @@ import pytest
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import Hash, Integrity
 from etcdpy.operations.doctor.report import Severity
+from etcdpy.server.repair.repair import NOT_COMPARED
 from tests.operations.doctor.test_rules import checked, codes, member, report
 
 DIFFERS = {"errors": ["etcdserver: data differs from member 3"]}
@@ -54,6 +55,7 @@ def test_a_higher_revision_is_not_called_right():
     [
         ({"obstacle": "it has no damage"}, Severity.FAILING, "because it has no damage. Keep a copy"),
         ({"is_damaged": True}, Severity.WARNING, "Wait"),
+        ({"obstacle": NOT_COMPARED}, Severity.WARNING, "Wait: its data has not been compared"),
         ({"is_damaged": True, "obstacle": "it is off"}, Severity.FAILING, "because it is off."),
     ],
 )

@@ -14,7 +14,7 @@ from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.base.comparison_messages import Answer
 from etcdpy.server.base.errors import Outvoted
-from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
+from etcdpy.server.repair.repair import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal
@@ -285,9 +285,24 @@ def test_a_database_that_is_rebuilt_from_the_log_is_not_blamed_for_the_old_diffe
             rebuilt.machine.database.is_faulty = True  # `Scene` has changed the digest in between
             scene.run_for(5)
             assert (damage(rebuilt).has_file, damage(rebuilt).is_outvoted) == (True, True)
-            assert obstacle(rebuilt) == ""
+            assert obstacle(rebuilt) == NOT_COMPARED
         scene.await_agreement()
     assert {call.args[0] for call in error.call_args_list} == {"the data differs from that of a peer"}
+
+
+def test_a_member_without_a_database_waits_for_the_majority_and_not_for_a_decision():
+    scene = Scene(snapshot_count=5)
+    scene.go_wrong(scene.wrong, "skipped entry")
+    scene.run_until(lambda: obstacle(scene.wrong) == UNEXPLAINED)
+    majority = scene.others(scene.wrong)
+    for process in majority:
+        scene.stop(process)
+    empty = scene.move_file_away(scene.wrong)
+    scene.run_for(10)
+    assert obstacle(empty) == NO_MAJORITY
+    for process in majority:
+        scene.start(process)
+    scene.await_agreement()
 
 
 def test_a_member_that_still_differs_after_a_restart_waits_for_a_person_again():

@@ -24,6 +24,7 @@ _CHOOSE_FOR_OUTVOTED: Final = (
     f"{_CHOOSE} If the majority is right, stop this member, move only its member/snap/db away, and start it "
     "as usual, but without --auto-maintenance=false. Otherwise keep its data, and follow the manual."
 )
+_NOT_COMPARED: Final = "its data has not been compared since its start"
 # A member's own explanation can end with the page that the report names anyway.
 _PAGE_REFERENCE: Final = f", see {page_of('outvoted-member')}"
 
@@ -39,6 +40,8 @@ def check_outvoted(seen: Observations) -> Iterator[Finding]:
             text += " Its database is damaged."
         if integrity.is_damaged and not integrity.obstacle:
             level, remedy = Severity.WARNING, "Wait: it is being repaired. Check its disk and its memory."
+        elif integrity.obstacle == _NOT_COMPARED:
+            level, remedy = Severity.WARNING, f"Wait: {_NOT_COMPARED}. That needs the other members."
         else:
             obstacle = integrity.obstacle.removesuffix(_PAGE_REFERENCE)
             reason = f", because {obstacle}" if obstacle else ""
