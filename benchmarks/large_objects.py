@@ -25,7 +25,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.proto import rpc_pb2 as pb
@@ -37,7 +37,7 @@ from tests.support.waiting import eventually
 from .incidents.scene import Figures, Scene
 from .kubernetes import POD_PREFIX
 from .store_files import own_tool, run_tool
-from .tools import machine, memory_bytes, report, run_loadgen
+from .tools import machine, memory_bytes, report, run_loadgen, save
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -282,7 +282,9 @@ def main() -> int:
         parser.error(f"unknown steps: {', '.join(unknown)}")
     if min(options.gigabytes, options.seconds, options.memory_share) <= 0:
         parser.error("--gigabytes, --seconds and --memory-share must be positive")
-    steps = []
+    steps: list[dict[str, Any]] = []
+    sizes = {"gigabytes": options.gigabytes, "memory_share": options.memory_share}
+    result: dict[str, object] = {"machine": machine(), **sizes, "steps": steps}
     with ExitStack() as resources:
         name = resources.enter_context(tempfile.TemporaryDirectory("", "etcdpy-bench-", options.directory))
         scene = Scene(candidate_kind(options.candidate), Path(name).absolute(), 1, resources)
@@ -293,8 +295,9 @@ def main() -> int:
             rounded = json.loads(json.dumps(figures), parse_float=lambda text: round(float(text), 3))
             steps.append({"step": step, **rounded, "above_limit": above})
             print(json.dumps(steps[-1]), file=sys.stderr, flush=True)
-    sizes = {"gigabytes": options.gigabytes, "memory_share": options.memory_share}
-    report({"machine": machine(), **sizes, "steps": steps}, options.save)
+            if options.save:  # a later step may fail, for example for lack of disk
+                save(options.save, result)
+    report(result, None)
     return 1 if any(step["above_limit"] for step in steps) else 0
 
 

@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -23,6 +25,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.compilation import is_compiled
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.bases import no_progress, opened_base
@@ -88,8 +91,20 @@ def write_archive(directory: Path, keys: int, count: int, segment_entries: int =
     return archive
 
 
-def measure_replay(archive: Archive, directory: Path, count: int) -> dict[str, float]:
-    """Return the entries per second of elapsed time and of processor time."""
+def measure_replay(directory: Path, count: int) -> dict[str, float]:
+    """Replay in another process, which prefers the installed build to the uncompiled one of this checkout."""
+    program = (
+        "import sys; sys.path.append(sys.argv[1]); from benchmarks.replay import print_replay_rates; "
+        "print_replay_rates(sys.argv[2], int(sys.argv[3]))"
+    )
+    arguments = (str(Path(__file__).parent.parent), str(directory), str(count))
+    return dict(json.loads(subprocess.check_output([sys.executable, "-P", "-c", program, *arguments])))
+
+
+def print_replay_rates(name: str, count: int) -> None:
+    """Print the entries per second of elapsed time and of processor time."""
+    directory = Path(name)
+    archive = Archive(open_store((directory / "archive").as_uri()))
     timeline = Catalog(archive).choose_timeline()
     with opened_base(archive, timeline.bases[0], directory, no_progress) as state:
         began, cpu_began = time.perf_counter(), time.process_time()
@@ -98,21 +113,39 @@ def measure_replay(archive: Archive, directory: Path, count: int) -> dict[str, f
             apply_segment(replayer, header, entries)
         replayer.finish()
         seconds, cpu_seconds = time.perf_counter() - began, time.process_time() - cpu_began
-    return {"entries_per_s": round(count / seconds), "entries_per_cpu_s": round(count / cpu_seconds)}
+    rates = {"entries_per_s": round(count / seconds), "entries_per_cpu_s": round(count / cpu_seconds)}
+    print(json.dumps(rates | {"is_compiled": is_compiled()}))
+
+
+def disk_bytes(directory: Path) -> int:
+    """Return the space of the files below a directory, while another process creates and removes them."""
+    total = 0
+    for folder, _, names in os.walk(directory):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                total += 512 * Path(folder, name).stat().st_blocks
+    return total
 
 
 def measure_restore(archive: Archive, directory: Path) -> dict[str, float]:
-    """Return the duration and the most memory of a restore."""
+    """Return the duration of a restore, its most memory and disk, and the size of its database."""
     command = [sys.executable, "-m", "etcdpy.commands.utl.main", "backup", "restore", archive.store.url]
-    began, most = time.perf_counter(), 0
+    directory.mkdir()
+    began, most, most_disk = time.perf_counter(), 0, 0
     with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process:
         while process.poll() is None:
             most = max(most, memory_bytes(process.pid).get("own", 0))
+            most_disk = max(most_disk, disk_bytes(directory))
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(0.02)
     if process.returncode:
         raise SystemExit("the restore has failed")
-    return {"restore_s": round(time.perf_counter() - began, 1), "memory_mib": most >> 20}
+    return {
+        "restore_s": round(time.perf_counter() - began, 1),
+        "memory_mib": most >> 20,
+        "disk_mib": most_disk >> 20,
+        "file_mib": (directory / "default.etcd/member/snap/db").stat().st_size >> 20,
+    }
 
 
 def main() -> int:
@@ -129,7 +162,8 @@ def main() -> int:
         keys, count = factor * options.keys, factor * options.entries
         with tempfile.TemporaryDirectory(dir=options.directory.resolve()) as name:
             archive = write_archive(Path(name), keys, count)
-            measured = measure_replay(archive, Path(name), count) | measure_restore(archive, Path(name))
+            measured = measure_replay(Path(name), count)
+            measured |= measure_restore(archive, Path(name) / "restore")
             sizes.append({"keys": keys, "entries": count} | measured)
     report({"machine": machine(), "sizes": sizes}, options.save)
     return 0 if all(size["entries_per_s"] >= RATE_MIN for size in sizes) else 1

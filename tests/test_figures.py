@@ -68,7 +68,7 @@ def test_ratio_compares_rates_of_the_same_round(result):
         one["samples"] = samples(PUT, REFERENCE, etcd, 1, {HALF: 1}) + samples(
             PUT, CANDIDATE, etcdpy, 1, {HALF: 1}
         )
-    assert [one.ratio for one in compare(result)] == [1.5]
+    assert page.sections(result)["one"].splitlines()[2].startswith(f"| {PUT} | 4,000 | 6,000 | 1.50 |")
 
 
 def test_case_that_failed_in_most_rounds_is_left_out_and_reported(result):

@@ -59,7 +59,7 @@ def _run(result: dict[str, Any]) -> str:
     machine = ", ".join(f"{name}: {value}" for name, value in result["machine"].items())
     errors = sum(len(one["errors"]) for one in rounds)
     failed = f" **Failed runs: {errors}.**" if errors else ""
-    return f"Medians of {len(rounds)} rounds, in which each run took {seconds} s. {machine}.{failed}"
+    return f"There were {len(rounds)} rounds, in which each run took {seconds} s ({machine}).{failed}"
 
 
 def _cores(result: dict[str, Any], comparisons: list[Comparison]) -> str:
@@ -80,7 +80,7 @@ def _rates(result: dict[str, Any], comparisons: list[Comparison]) -> str:
     rows = [
         (
             one.name,
-            *(f"{one.highest(role).rate:,.0f}" for role in ROLES),
+            *(f"{one.rates[role]:,.0f}" for role in ROLES),
             f"{one.ratio:.2f}",
             *(f"{one.highest(role).cpu_us:,.1f}" for role in ROLES),
             *(f"{one.p99_at_half(role):,.1f}" for role in ROLES),

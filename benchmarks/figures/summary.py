@@ -27,12 +27,22 @@ class Medians:
 
 @dataclass(frozen=True)
 class Comparison:
-    """One case. `medians` has for each role the figures by load. `ratio` is the median of the rounds' own."""
+    """One case.
+
+    Attributes:
+        medians: for each role, the figures by load.
+        rates: each role's highest rate in the round with the median ratio. The machine's speed varies, so
+            only rates of the same round can be compared.
+    """
 
     setup: str
     name: str
     medians: dict[str, dict[float, Medians]]
-    ratio: float
+    rates: dict[str, float]
+
+    @property
+    def ratio(self) -> float:
+        return _ratio(self.rates)
 
     def highest(self, role: str) -> Medians:
         return self.medians[role][HIGHEST]
@@ -70,19 +80,24 @@ def compare(result: dict[str, Any]) -> list[Comparison]:
                 found = _medians(samples)
                 medians[role][load] = _best(found, medians[role].get(load, found))
         if all(HIGHEST in loads and HALF in loads for loads in medians.values()):
-            comparisons.append(Comparison(*key, medians, median(_ratios(result, key))))
+            rounds = sorted(_rates_by_round(result, key), key=_ratio)
+            comparisons.append(Comparison(*key, medians, rounds[(len(rounds) - 1) // 2]))
     return comparisons
 
 
-def _ratios(result: dict[str, Any], key: tuple[str, str]) -> Iterator[float]:
-    """Yield the ratio of the highest rates in each round, because the machine's speed varies."""
+def _ratio(rates: dict[str, float]) -> float:
+    return rates[CANDIDATE] / rates[REFERENCE]
+
+
+def _rates_by_round(result: dict[str, Any], key: tuple[str, str]) -> Iterator[dict[str, float]]:
+    """Yield each role's highest rate, for the rounds in which both have one."""
     for one_round in result["rounds"]:
         rates: dict[str, float] = {}
         for sample in one_round["samples"]:
             if (sample["setup"], sample["case"]) == key and sample["load"] == HIGHEST:
                 rates[sample["role"]] = max(sample["rate"], rates.get(sample["role"], 0))
         if len(rates) == len(ROLES):
-            yield rates[CANDIDATE] / rates[REFERENCE]
+            yield rates
 
 
 def _best(one: Medians, other: Medians) -> Medians:
