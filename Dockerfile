@@ -1,4 +1,4 @@
-# Newer Pythons are slower for a member (docs/performance.md#instructions).
+# Python 3.11 is the one with which most tests run and docs/performance.md was measured.
 # The list has its own stage, so that other changes to pyproject.toml do not install the dependencies again.
 FROM python:3.11 AS requirements
 COPY pyproject.toml ./

@@ -129,6 +129,7 @@ def main() -> int:
         reference_kind() if name == "etcd" else candidate_kind(name) for name in options.kinds.split(",")
     ]
     if options.step == "prepare":
+        options.directory.mkdir(parents=True, exist_ok=True)
         snapshot = options.directory / "s.db"
         if not snapshot.exists():
             write_snapshot(snapshot, KEYS, VERSIONS, VALUE_BYTES)

@@ -72,7 +72,8 @@ class ConcurrentReads:
 def measure(server: Server, method: str) -> dict[str, float]:
     with server:
         with Client(server.endpoint) as client:
-            client.range(key(1))
+            if not client.range(key(1)).kvs:
+                raise SystemExit("the store is empty: run `python -m benchmarks.interference prepare` first")
         before = memory_bytes(server.pid)["own"]
         began = time.perf_counter()
         with ConcurrentReads(server) as reads:
