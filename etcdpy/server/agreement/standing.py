@@ -91,7 +91,7 @@ class Standing:
     # Results.
 
     def heard(self, report: Report) -> None:
-        """Record a peer's latest report."""
+        """Record what a peer says about its data. Begin a scrub if it newly differs from this member."""
         differed = self.differs_from(report.member_id)
         self._reports[report.member_id] = report
         if self.differs_from(report.member_id) and not differed:

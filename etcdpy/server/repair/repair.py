@@ -242,7 +242,7 @@ class Repair:
         member.log.warn("removed the damaged database file to make room for its replacement")
 
     def _pull(self, sources: list[int]) -> None:
-        """Request a database, or ask whether it is still being sent."""
+        """Ask a healthy peer for a copy of its database, or whether it is still sending that copy."""
         member = self._member
         if self._source not in sources:
             # Take turns with sources that have failed. Otherwise prefer a follower, to spare the leader.
@@ -289,6 +289,7 @@ class Repair:
         self._resume()
 
     def wants_database_of(self, member_id: int) -> bool:
+        """Return whether this member has asked that peer for its database, and is still waiting for one."""
         return self.is_pulling and self.received is None and member_id in self._asked
 
     def receive(self, head: Snapshot, sender: int) -> None:

@@ -322,7 +322,10 @@ def _stand_in_state(
     recovered: wal.Recovered,
     error: Exception,
 ) -> State:
-    """Return a halted state that waits for a repair. If no repair is possible, raise `error` with advice."""
+    """Return an empty state in place of an unusable database, until a peer has sent a copy of its own.
+
+    If no peer can repair this member, raise `error` with advice.
+    """
     is_alone: bool | None = True  # a member that is forced has the last copy
     if not config.force_new_cluster:
         backend = platform.databases.open_stand_in()
