@@ -7,7 +7,7 @@ import pytest
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import Hash, Integrity
 from etcdpy.operations.doctor.report import Severity
-from etcdpy.server.repair.repair import NOT_COMPARED
+from etcdpy.server.repair.repair import NO_MAJORITY, NOT_COMPARED
 from tests.operations.doctor.test_rules import checked, codes, member, report
 
 DIFFERS = {"errors": ["etcdserver: data differs from member 3"]}
@@ -64,6 +64,14 @@ def test_an_outvoted_member_is_one_finding(fields, level, remedy):
     (finding,) = report(*majority, differing(3, 1, 2, hash_value=6, is_outvoted=True, **fields)).findings
     assert (finding.code, finding.level, finding.member_ids) == ("outvoted-member", level, (3,))
     assert remedy in finding.remedy
+
+
+def test_a_member_without_a_database_is_not_told_to_move_it():
+    majority = [differing(number, 3, hash_value=5) for number in (1, 2)]
+    empty = differing(3, 1, 2, hash_value=6, is_outvoted=True, is_damaged=True, obstacle=NO_MAJORITY)
+    (finding,) = report(*majority, empty).findings
+    assert "start them" in finding.remedy
+    assert "member/snap/db" not in finding.remedy
 
 
 def test_a_stalled_flush_is_reported_instead_of_its_symptoms():

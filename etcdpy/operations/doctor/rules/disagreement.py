@@ -25,6 +25,7 @@ _CHOOSE_FOR_OUTVOTED: Final = (
     "as usual, but without --auto-maintenance=false. Otherwise keep its data, and follow the manual."
 )
 _NOT_COMPARED: Final = "its data has not been compared since its start"
+_NO_DATABASE: Final = "it has no database"
 # A member's own explanation can end with the page that the report names anyway.
 _PAGE_REFERENCE: Final = f", see {page_of('outvoted-member')}"
 
@@ -45,7 +46,8 @@ def check_outvoted(seen: Observations) -> Iterator[Finding]:
         else:
             obstacle = integrity.obstacle.removesuffix(_PAGE_REFERENCE)
             reason = f", because {obstacle}" if obstacle else ""
-            level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {_CHOOSE_FOR_OUTVOTED}"
+            advice = _CHOOSE if obstacle.startswith(_NO_DATABASE) else _CHOOSE_FOR_OUTVOTED
+            level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {advice}"
         yield Finding(level, "outvoted-member", text, remedy, (member.id,))
 
 
