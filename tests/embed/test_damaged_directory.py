@@ -15,10 +15,14 @@ from etcdpy import embed
 from etcdpy.commands.utl.data_directory import create_log, finish_log
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
+from etcdpy.proto import raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.raft.messages import ConfState, HardState, Snapshot
+from etcdpy.raft.codec import encode_entry, encode_hard_state
+from etcdpy.raft.errors import MalformedMessage
+from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
 from etcdpy.server.core.member import Identity
 from etcdpy.server.startup.bootstrap import DataDirectoryError, layout
+from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.bolt import write_file
 from etcdpy.testing.cluster import MemberFailed
@@ -78,6 +82,35 @@ def test_failed_rebuild_says_to_put_the_database_back(tmp_path: Path) -> None:
         run_member(directory, 1)
     (tmp_path / "moved.db").replace(database)
     run_member(directory, 1)
+
+
+@pytest.mark.parametrize("is_moved", [True, False])
+def test_a_damaged_log_says_to_put_a_moved_database_back(
+    candidate: Kind, tmp_path: Path, is_moved: bool
+) -> None:
+    with Server(candidate, tmp_path) as server:
+        server.stop()
+        member = server.data_directory / "member"
+        if is_moved:
+            (member / "snap" / "db").rename(tmp_path / "moved.db")
+        with next((member / "wal").glob("*.wal")).open("r+b") as segment:
+            segment.seek(40)
+            segment.write(b"garbage!")
+        with pytest.raises(MemberFailed, match="etcdpyutl salvage") as refused:
+            server.start()
+    assert ("put member/snap/db back" in str(refused.value)) == is_moved
+
+
+def test_a_restored_log_with_an_undecodable_entry_is_closed(tmp_path: Path) -> None:
+    config = Config.for_test(tmp_path)
+    where = layout(config)
+    entry = encode_entry(Entry(1, 1, EntryType.CONF_CHANGE, b"\xff"))
+    log = wal.Log.create(where.wal_dir, b"", [(1, entry)], encode_hard_state(HardState(1, 0, 1)))
+    log.append_snapshot_record(wal.SnapshotRecord(1, 1, raft_pb2.ConfState(voters=[1]).SerializeToString()))
+    log.close()
+    for _ in range(2):
+        with pytest.raises(MalformedMessage):
+            asyncio.run(embed.start(config, Logger.silent()))
 
 
 @pytest.mark.parametrize("part", ["wal", "snap/db"])

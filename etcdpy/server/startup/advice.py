@@ -5,6 +5,7 @@ A restore begins a new cluster, so it is the wrong remedy for one member of seve
 
 from __future__ import annotations
 
+import os
 from shlex import quote
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,7 @@ if TYPE_CHECKING:
 
 _REPLACE = "remove this member from the cluster and add it again with an empty data directory"
 _SALVAGE = "etcdpyutl salvage"
+_PUT_BACK = "put member/snap/db back if it was moved away"
 
 
 def way_out(
@@ -39,7 +41,7 @@ def way_out(
         command += " --wal-dir=NEW_WAL_DIR"
     rescue = f"keep what is intact with `{command}`, or restore a backup"
     if not has_database:
-        rescue = f"put member/snap/db back if it was moved away. Then {rescue}"
+        rescue = f"{_PUT_BACK}. Then {rescue}"
     if is_alone is None:
         return f"If the cluster has other voting members, {_REPLACE}. If this is the only one, {rescue}"
     return f"No other member can replace this data: {rescue}" if is_alone else _REPLACE.capitalize()
@@ -50,3 +52,13 @@ def with_way_out(text: str, data_dir: Path, wal_dir: Path | None) -> str:
     if _SALVAGE in text or _REPLACE in text.lower():
         return text
     return f"{text.removesuffix('.')}. {way_out(data_dir, wal_dir, is_alone=None)}"
+
+
+def with_database_reminder(text: str, database: Path) -> str:
+    """Append a reminder if the text advises a salvage, and the database is missing.
+
+    An operator moves it away to rebuild it from the log. A salvage without it would lose its keys.
+    """
+    if _SALVAGE not in text or _PUT_BACK in text or os.path.exists(database):
+        return text
+    return f"{text.removesuffix('.')}. Before a salvage, {_PUT_BACK}"

@@ -609,7 +609,11 @@ def _open_log(
             return snapshot, wal_log, recovered
         wal_log.close()
     wal_log, recovered = open_at(wal.SnapshotRecord(0, 0, None))
-    restored = restored_snapshot(recovered)
+    try:
+        restored = restored_snapshot(recovered)
+    except BaseException:
+        wal_log.close()
+        raise
     if restored is None:
         return None, wal_log, recovered
     wal_log.close()
