@@ -64,6 +64,7 @@ def simulate(system):
     for name in (*LIBRARIES, *MORE_LIBRARIES[system]):
         importlib.import_module(name)
     remove(ONLY_LINUX)
+    os.process_cpu_count = os.cpu_count  # Linux's version, since Python 3.13, calls sched_getaffinity
     if system == "win32":
         remove(ONLY_UNIX)
         sys.modules.update(dict.fromkeys(UNIX_MODULES))
