@@ -7,6 +7,7 @@ import json
 import socket
 import sys
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import pytest
 
@@ -309,8 +310,11 @@ async def test_log_has_internal_errors_but_no_errors_of_clients(tmp_path: Path) 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems may not pass the option on")
 @on_both_loops
 async def test_kernel_holds_few_unsent_bytes_of_a_connection(tmp_path: Path) -> None:
-    async with client_port(tmp_path) as listeners:
-        await (await Peer.connect(listeners.urls[0])).http_request()
-        (connection,) = listeners.port.connections
-        accepted = connection.transport.get_extra_info("socket")
-        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT) == UNSENT_BYTES_MAX
+    option = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+    with patch.dict(vars(socket)):
+        vars(socket).pop("TCP_NOTSENT_LOWAT", None)  # as in conda's Python
+        async with client_port(tmp_path) as listeners:
+            await (await Peer.connect(listeners.urls[0])).http_request()
+            (connection,) = listeners.port.connections
+            accepted = connection.transport.get_extra_info("socket")
+            assert accepted.getsockopt(socket.IPPROTO_TCP, option) == UNSENT_BYTES_MAX

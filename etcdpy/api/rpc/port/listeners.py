@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
 import time
 from collections import Counter
 from contextlib import suppress
@@ -48,6 +49,8 @@ BACKLOG = 4096
 # The most unsent bytes in the kernel, where a small response cannot overtake them. Linux allows 4 MiB.
 # With 256 KiB, a flood of lists delays other clients several times as long.
 UNSENT_BYTES_MAX = 1024 * 1024
+# A Python that was built for an old glibc, such as conda's, has no name for this option.
+LINUX_TCP_NOTSENT_LOWAT = 25
 # The streams of one connection if --max-concurrent-streams is unlimited. A few steps, such as closing the
 # connection, visit them all.
 STREAMS_MAX_DEFAULT = 200_000
@@ -183,7 +186,8 @@ class Listeners:
         server = await bind_url(factory, url, self._config, backlog=BACKLOG)
         for listening in server.sockets:  # accepted sockets inherit the option
             with suppress(OSError, AttributeError):  # not every system has it
-                listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+                option = LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT
+                listening.setsockopt(socket.IPPROTO_TCP, option, UNSENT_BYTES_MAX)
         self._servers.append(server)
         return f"{url.scheme}://{join_host_port(url.host, server.sockets[0].getsockname()[1])}"
 
