@@ -13,8 +13,13 @@ from collections import Counter
 from itertools import chain
 from operator import call
 from threading import Thread
+from typing import TYPE_CHECKING
 
+from etcdpy.api.rpc.grpc.request_headers import Route
 from etcdpy.commands import cli
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 
 def name_of(one: object) -> str:
@@ -51,6 +56,14 @@ def shortest_cycle(edges: dict[int, list[int]], start: int) -> list[int]:
     return []
 
 
+def live_objects() -> Iterator[object]:
+    """Consume this in one call, so that no thread runs meanwhile.
+
+    A tuple that another thread is constructing must have a single reference.
+    """
+    return chain.from_iterable(map(call, [gc.get_objects]))
+
+
 def report() -> dict[str, object]:
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
@@ -58,9 +71,11 @@ def report() -> dict[str, object]:
     cycles = describe_cycles(gc.garbage)
     gc.garbage.clear()
     gc.collect()
-    # In one call, so that no thread runs meanwhile: a tuple under construction must have a single reference.
-    types = list(map(type, chain.from_iterable(map(call, [gc.get_objects]))))
-    return {"cycles": cycles, "objects": Counter(one.__qualname__ for one in types)}
+    objects = Counter(one.__qualname__ for one in list(map(type, live_objects())))
+    # These belong to their route. The collector tracks a dict of strings only since Python 3.14.
+    routes = list(filter(Route.__instancecheck__, live_objects()))
+    objects["dict"] -= len({id(route.metadata) for route in routes if gc.is_tracked(route.metadata)})
+    return {"cycles": cycles, "objects": objects}
 
 
 def serve_reports() -> None:

@@ -4,6 +4,7 @@ The modules, functions, signals and files that the system lacks are removed. Lib
 because they would load their own code for that system. Kernel and file system remain those of Linux.
 """
 
+import asyncio
 import errno
 import importlib
 import os
@@ -11,7 +12,7 @@ import resource
 import runpy
 import sys
 
-LIBRARIES = ("asyncio", "ctypes", "getpass", "grpc", "ssl", "subprocess", "tempfile", "urllib.request")
+LIBRARIES = ("ctypes", "getpass", "grpc", "ssl", "subprocess", "tempfile", "urllib.request")
 MORE_LIBRARIES = {"win32": ("dns.asyncresolver", "lmdb"), "darwin": ("lmdb", "uvloop")}
 ONLY_LINUX = {
     "os": "copy_file_range eventfd fdatasync memfd_create O_DIRECT O_TMPFILE pidfd_open pipe2 posix_fadvise "
@@ -63,6 +64,7 @@ def limit_descriptors_like_macos():
 def simulate(system):
     for name in (*LIBRARIES, *MORE_LIBRARIES[system]):
         importlib.import_module(name)
+    asyncio.new_event_loop().close()  # since Python 3.14, the first loop imports the system's own code
     remove(ONLY_LINUX)
     os.process_cpu_count = os.cpu_count  # Linux's version, since Python 3.13, calls sched_getaffinity
     if system == "win32":
