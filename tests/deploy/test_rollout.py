@@ -75,7 +75,8 @@ def test_manifest_is_rolled_out_over_that_of_a_release(tmp_path, monkeypatch):
         assert kubelet.unready_max == 1
         assert "hello" in run(f"{ETCDCTL} --user=root:secret get a")
 
-        (delete,) = re.findall(r"kubectl .* delete pvc .*", (ROOT / "docs/operate/drills.md").read_text())
+        drills = (ROOT / "docs/operate/drills.md").read_text()
+        (delete,) = re.findall(r"kubectl .* delete pvc [^&\n]*", drills)
         assert run(f"{delete} --dry-run=server -o name").split() == [
             f"persistentvolumeclaim/data-etcd-{number}" for number in (1, 2)
         ]
