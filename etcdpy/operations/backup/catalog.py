@@ -302,7 +302,11 @@ class TimelineCatalog:
 
     def covering(self, index: int) -> SegmentHeader | None:
         """Return the header of a segment that contains entry `index`."""
-        return next((one for one in self._headers_up_to(index) if one.last_index >= index), None)
+        return next(self.all_covering(index), None)
+
+    def all_covering(self, index: int) -> Iterator[SegmentHeader]:
+        """Yield the headers of the segments that contain entry `index`, latest first."""
+        return (one for one in self._headers_up_to(index) if one.last_index >= index)
 
     def segment_with(self, index: int) -> int:
         """Return the first index of the segment containing entry `index`, or `index` if none is listed."""

@@ -88,6 +88,9 @@ def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]
     """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
+    # A segment that is uploaded after the catalog was made may reach beyond the base, so it is not deleted.
+    # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
+    segments = catalog.listed(0, base.index)
     listed = sorted(store.files(bases))
     for pattern in (names.MANIFEST, names.BASE_FILE, names.TEMPORARY):
         for found in filter(None, map(pattern.fullmatch, listed)):
@@ -96,10 +99,11 @@ def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]
     # Also keep the last segment that begins at or before the base: it holds the marks around the base. In an
     # idle cluster it is also the end of the archived log, which members compare with their own logs.
     first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
-    if (needed := catalog.covering(base.index + 1)) is not None:
-        first_kept = min(first_kept, needed.first_index)
-    for index in sorted(index for index in catalog.archive.segment_indexes(catalog.id) if index < first_kept):
-        yield names.segment_name(catalog.id, index)
+    # If segments overlap, one that begins earlier can end later, and have the only copy of its last entries.
+    first_kept = min([first_kept, *(one.first_index for one in catalog.all_covering(base.index + 1))])
+    for index in segments:
+        if index < first_kept:
+            yield names.segment_name(catalog.id, index)
     for found in list(filter(None, map(names.TEMPORARY.fullmatch, store.files(log)))):
         if int(found[1]) < first_kept:
             yield f"{log}/{found[0]}"

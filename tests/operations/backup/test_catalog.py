@@ -1,6 +1,7 @@
 """The catalog says what an archive can restore, and chooses the files. Pruning keeps what it promises."""
 
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
@@ -306,6 +307,31 @@ def test_segments_that_a_slow_member_uploads_again_after_pruning_damage_nothing(
     catalog = history.catalog()
     catalog.check_headers()
     assert (catalog.problems, ranges(catalog)) == ({}, [(30, 45)])
+
+
+@pytest.mark.parametrize("is_concurrent", [False, True])
+@pytest.mark.parametrize("other_ends", [(50,), (53,), (50, 53)], ids=str)
+def test_pruning_keeps_an_overlapping_segment_that_ends_later(other_ends, is_concurrent):
+    """One member has continued after a gap, and a slower one has uploaded all entries."""
+    history = History()
+    history.base(5)
+    history.log(6, 35)
+    history.base(45, Gap(35, "compacted"))
+    for after, last in pairwise((45, *other_ends)):
+        history.segment(after + 1, last)
+    history.base(50)
+    pruning = MemoryStore(history.store.contents)
+
+    def upload(operation, _name):
+        if operation == "delete" and pruning.counts["delete"] == 1:
+            history.segment(36, 60)
+
+    if is_concurrent:
+        pruning.before = upload
+    else:
+        history.segment(36, 60)
+    assert prune(Archive(pruning), history.id, back_to(55))
+    assert read_moment(history.catalog()) == (50, history.entries(51, 60))
 
 
 def test_equal_times_of_release_0_1_show_that_its_clock_went_back():

@@ -197,6 +197,33 @@ def test_a_base_is_read_again_although_the_log_grows_faster_than_the_budget():
     assert [one and one.name for one in found] == [None, None, name]
 
 
+def pruned_behind_a_gap(other_last, *bases, salt=b"value"):
+    """Return what a member finds whose last segment, which ended at 50, is gone."""
+    history, other = History(), History(salt=salt)
+    history.base(5)
+    history.log(6, 35)
+    history.segment(36, 50)
+    known = look(history.archive, Survey.of_new(history.timeline), lists=True)
+    other.segment(46, other_last)
+    for index in bases:
+        other.base(index)
+    return look(other.archive, known, lists=False)
+
+
+@pytest.mark.parametrize(("other_last", "base"), [(51, 46), (50, 46), (50, 50), (48, 50), (48, 52)])
+def test_a_last_segment_that_other_files_replace_is_not_lost(other_last, base):
+    assert pruned_behind_a_gap(other_last, base).end.index == other_last
+
+
+@pytest.mark.parametrize("bases", [(), (46,), (46, 50)], ids=str)
+def test_a_last_segment_that_a_restore_needs_is_lost(bases):
+    assert pruned_behind_a_gap(48, *bases) is None
+
+
+def test_another_history_with_the_same_end_does_not_replace_the_last_segment():
+    assert pruned_behind_a_gap(50, 46, salt=b"\x08\x07") is None  # a request with the id 7
+
+
 @pytest.mark.parametrize("restarts", [True, False])
 def test_an_archive_that_has_vanished_is_reported_also_after_a_restart(restarts):
     cluster = checked_cluster(1)

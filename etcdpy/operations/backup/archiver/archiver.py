@@ -369,6 +369,8 @@ class Archiver:
             self.report.found_timeline(found, is_new=is_new)
         else:
             end = max(before.end, found.end, key=lambda one: one.index)
+            if found.end.index == end.index and found.end.header is not None:
+                end = found.end  # the earlier segment may have been pruned
             found = replace(found, end=end)
             if end.index > before.end.index and not is_own_work:
                 self._lifecycle.advance("a peer has uploaded")

@@ -39,6 +39,15 @@ class End:
     def of_base(cls, base: BaseManifest) -> End:
         return cls(base.index, base.term, base.revision, base.anchor)
 
+    def reaches(self, other: End) -> bool:
+        """Return whether this end is later than `other`, or is the same entry, possibly in another file."""
+        if self.index != other.index:
+            return self.index > other.index
+        # A base and a segment that end at the same entry can have different entries as their anchors.
+        if self.anchor and other.anchor and self.anchor.index == other.anchor.index:
+            return self.anchor == other.anchor and self.term == other.term
+        return (self.term, self.revision) == (other.term, other.revision)
+
 
 @dataclass(frozen=True, slots=True)
 class Survey:
@@ -131,11 +140,19 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
         if header is not None and archive.find_header(known.timeline.id, header.first_index) != header:
             # The last known segment was pruned, or the archive was replaced by an older copy.
             found = _list(archive, Survey.of_new(known.timeline))
-            return found if found.end.index > known.end.index else None
+            return found if found.end.reaches(known.end) or _begins_after(archive, known) else None
         end = None if lists else _follow(archive, known.timeline.id, known.end)
         return _list(archive, known) if end is None else replace(known, end=end)
     except (DamagedError, NewerFormatError):
         return None
+
+
+def _begins_after(archive: Archive, known: Survey) -> bool:
+    """Return whether the oldest base includes the known end, so that no restore needs the log up to it."""
+    indexes = archive.base_indexes(known.timeline.id)
+    if not indexes:
+        return False
+    return End.of_base(archive.read_manifest(known.timeline.id, min(indexes))).reaches(known.end)
 
 
 def _read_timeline(archive: Archive, timeline_id: str, *, lists: bool = True) -> Timeline | bool:
