@@ -124,9 +124,18 @@ def test_lost_and_older_keys_are_listed(utl: Utl, data: Path, truth: Served) -> 
     older = result.served.keys[b"key/003"]
     assert older.value.startswith(b"first of 003")
     assert older.mod_revision > truth.revision
+    # The manual subtracts the bump, to decide whether a backup has the member's last write.
+    assert result.served.revision == truth.revision + 1_000_000_000
     lines = utl.run_ok("salvage", data, "--data-dir=text").splitlines()
     assert lines[0] == 'lost: key "key/001": its value of revision 3 is lost'
     assert lines[-2] == f"Salvaged {len(truth.keys) - 2} keys to text. Listed keys: 3."
+
+
+def test_small_bump_stays_above_the_revisions_of_listed_keys(utl: Utl, data: Path, truth: Served) -> None:
+    for value in (b"first of 001", b"second of 003", b"value of the long key"):
+        replace_in(data / DATABASE, value, value.upper())
+    served = salvage(utl, data, "--bump-revision=1").served
+    assert served.revision > served.keys[b"key/003"].mod_revision > truth.revision
 
 
 @pytest.mark.parametrize(

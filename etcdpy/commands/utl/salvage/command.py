@@ -71,7 +71,10 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
                     "every revision that clients have seen, or watchers will miss events. By default, each "
                     f"salvage adds {options.number('bump-revision')}"
                 )
-            revision = salvaged.highest_revision + options.number("bump-revision")
+            # Each lost or older key has taken a revision, which can be more than a small bump.
+            revision = max(
+                salvaged.highest_revision + options.number("bump-revision"), salvaged.state.store.revision + 1
+            )
             _write_member(salvaged, staging, cluster, revision)
             keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
             write(output, salvaged.report, Result(target.data_dir, keys, revision))

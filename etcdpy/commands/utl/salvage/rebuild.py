@@ -94,7 +94,7 @@ def rebuilt(
         # The origin outlasts the segment that has the record of the restore.
         is_restored = bool(log.restored_index) or (source.wal_dir / ORIGIN_NAME).exists()
         has_lost_bump = is_restored and tables.is_mixed
-        yield Rebuilt(state, rebuilder.report, rebuilder.highest_revision(state), has_lost_bump, settings)
+        yield Rebuilt(state, rebuilder.report, rebuilder.highest_revision(), has_lost_bump, settings)
 
 
 def _open_database(source: Layout, log: Log, stack: ExitStack) -> tuple[Pages, Catalog]:
@@ -125,6 +125,7 @@ class _Rebuilder:
         }
         self._position = tables.catalog.position
         self._is_from_log = False
+        self._replayed_revision = 0
 
     def check_sources(self, source: Layout) -> None:
         """Refuse a log and a database that do not belong together."""
@@ -155,8 +156,10 @@ class _Rebuilder:
             self._is_from_log = True
             self.report.clear()
             self._scratch.execute("DELETE FROM placeholders")
-            Replay(state, self._scratch, self.report, accounts).run(self._log, self._needed_index())
-        for key in self._keys.keys_after(encode_revision(state.store.revision + 1)):
+            replay = Replay(state, self._scratch, self.report, accounts)
+            replay.run(self._log, self._needed_index())
+            self._replayed_revision = replay.last_revision
+        for key in self._keys.keys_after(encode_revision(self._replayed_revision + 1)):
             self.report.add(key, Fate.UNCERTAIN, "a page has a later change of it, which the log lacks")
         log = self._log
         self.report.is_end_unknown = not log.exists or log.has_bad_end or self._is_ahead_of_log()
@@ -227,6 +230,7 @@ class _Rebuilder:
             self._position is None or self._tables.is_mixed or not small[Bucket.ALARM].is_intact
         )
         replay.run(log, position)
+        self._replayed_revision = replay.last_revision
         return state
 
     def _load(self, backend: Backend) -> None:
@@ -248,8 +252,8 @@ class _Rebuilder:
             backend.put(Bucket.KEY, encode_revision(self._keys.revision), b"")
         backend.flush_sync()
 
-    def highest_revision(self, state: State) -> int:
-        highest = max(state.store.revision, self._keys.revision)
+    def highest_revision(self) -> int:
+        highest = max(self._replayed_revision, self._keys.revision)
         if self.report.is_complete:
             return highest
         # A restore may have raised the revision by billions. Clients reveal that in their compactions.

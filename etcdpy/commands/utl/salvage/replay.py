@@ -63,6 +63,7 @@ class Replay:
         doubts_leases: whether a lease that does not exist may have existed.
         doubts_auth_revision: whether the stored auth revision may be too high, which rejects entries.
         v2_position: the last entry that the v2 store includes.
+        last_revision: the revision after the last entry. Resolving the placeholders takes further ones.
     """
 
     def __init__(self, state: State, scratch: Connection, report: Report, accounts: Accounts) -> None:
@@ -70,6 +71,7 @@ class Replay:
         self._replayer = Replayer(state)
         self.doubts_all = self.has_diverged = self.doubts_leases = self.doubts_auth_revision = False
         self.v2_position = 0
+        self.last_revision = 0
 
     def run(self, log: Log, position: int) -> None:
         """Apply all entries after `position`, and then resolve the placeholders."""
@@ -90,6 +92,7 @@ class Replay:
                 is_checked = position not in log.unchecked and position not in log.doubtful
                 self._apply_request(entry, *decoded, is_checked=is_checked)
         self._skip(position, max(log.last_index, log.commit, log.snapshot_index))
+        self.last_revision = self._state.store.revision
         self._resolve_placeholders()
         self._replayer.finish()
 
