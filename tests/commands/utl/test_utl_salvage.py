@@ -4,6 +4,7 @@ import json
 import os
 import random
 import shutil
+import sys
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -136,6 +137,19 @@ def test_small_bump_stays_above_the_revisions_of_listed_keys(utl: Utl, data: Pat
         replace_in(data / DATABASE, value, value.upper())
     served = salvage(utl, data, "--bump-revision=1").served
     assert served.revision > served.keys[b"key/003"].mod_revision > truth.revision
+
+
+def test_change_that_the_log_lacks_is_listed_beside_a_lost_key(utl: Utl, data: Path) -> None:
+    later = copy(data, utl.directory / "later")
+    apply(later, [put(b"key/004", b"only in a page")])
+    image = image_of(later)
+    leaves = (image.content(page.number) for page in image.pages["key"])
+    leaf = next(one for one in leaves if b"only in a page" in one)
+    # Add the leaf without its commit and its log entry. A page begins with its own number.
+    end = (data / DATABASE).stat().st_size
+    overwrite(data / DATABASE, end, (end // image.page_bytes).to_bytes(8, sys.byteorder) + leaf[8:])
+    replace_in(data / DATABASE, b"first of 001", b"FIRST OF 001")
+    assert salvage(utl, data).fates == {b"key/001": "lost", b"key/004": "uncertain"}
 
 
 @pytest.mark.parametrize(
