@@ -99,8 +99,9 @@ def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]
     # Also keep the last segment that begins at or before the base: it holds the marks around the base. In an
     # idle cluster it is also the end of the archived log, which members compare with their own logs.
     first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
-    # If segments overlap, one that begins earlier can end later, and have the only copy of its last entries.
-    first_kept = min([first_kept, *(one.first_index for one in catalog.all_covering(base.index + 1))])
+    # If segments overlap, an earlier one can have the only copy of some entries, or be the one that the
+    # next segment is linked to.
+    first_kept = min([first_kept, *(one.first_index for one in catalog.all_covering(base.index))])
     for index in segments:
         if index < first_kept:
             yield names.segment_name(catalog.id, index)

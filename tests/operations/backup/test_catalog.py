@@ -334,6 +334,19 @@ def test_pruning_keeps_an_overlapping_segment_that_ends_later(other_ends, is_con
     assert read_moment(history.catalog()) == (50, history.entries(51, 60))
 
 
+def test_pruning_keeps_the_overlapping_segment_that_the_log_continues():
+    history = History()
+    history.base(5)
+    history.log(6, 35)
+    history.base(45, Gap(35, "compacted"))
+    history.segment(46, 50)
+    history.segment(36, 50)
+    history.segment(51, 60)
+    history.base(50)
+    assert prune(history.archive, history.id, back_to(55))
+    assert ranges(history.catalog()) == [(50, 60)]
+
+
 def test_equal_times_of_release_0_1_show_that_its_clock_went_back():
     history = History()
     history.base(5)
