@@ -252,6 +252,7 @@ def test_log_names_the_keys_that_the_database_has_no_trace_of(utl: Utl, data: Pa
     result = salvage(utl, data)
     assert result.served.keys[b"recent/10"].value == truth.keys[b"recent/10"].value
     assert result.fates[b"recent/10"] == "uncertain"
+    assert result.served.revision == truth.revision + 1_000_000_000
 
 
 def test_large_value_outlives_its_leaf(utl: Utl, data: Path, truth: Served) -> None:

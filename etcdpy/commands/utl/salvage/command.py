@@ -71,7 +71,7 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
                     "every revision that clients have seen, or watchers will miss events. By default, each "
                     f"salvage adds {options.number('bump-revision')}"
                 )
-            # Each lost or older key has taken a revision, which can be more than a small bump.
+            # The changes of listed keys have taken revisions, which can be more than a small bump.
             revision = max(
                 salvaged.highest_revision + options.number("bump-revision"), salvaged.state.store.revision + 1
             )

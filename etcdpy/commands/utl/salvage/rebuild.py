@@ -219,8 +219,10 @@ class _Rebuilder:
         v2_position = rebuild_v2(small, log, position, report)
         self._load(backend)
         state = offline_state(backend, _LEASE_TTL_MIN_S)
+        loaded_revision = state.store.revision
         if report.unnamed:
             restore_unnamed(state, self._scratch, self._keys, log.requests(position), report)
+        added_revisions = state.store.revision - loaded_revision  # the old member did not have these
         replay = Replay(state, self._scratch, report, accounts)
         replay.v2_position = v2_position
         replay.has_diverged = bool(report.unnamed)
@@ -230,7 +232,7 @@ class _Rebuilder:
             self._position is None or self._tables.is_mixed or not small[Bucket.ALARM].is_intact
         )
         replay.run(log, position)
-        self._replayed_revision = replay.last_revision
+        self._replayed_revision = replay.last_revision - added_revisions
         return state
 
     def _load(self, backend: Backend) -> None:
