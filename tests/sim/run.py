@@ -83,6 +83,9 @@ EVENTS = frozenset(
         "write with permission",
     }
 )
+DIVERGENCE_EVENTS = {one for one in EVENTS if one.startswith("divergence: ")} | {
+    "kept a database that differed"
+}
 
 
 @dataclass(frozen=True)
@@ -142,6 +145,17 @@ def events_of(outcomes: Iterable[Outcome]) -> Counter[str]:
     return sum((outcome.events for outcome in outcomes), Counter())
 
 
+def required_events(*, has_backup: bool, has_damage: bool, has_divergence: bool) -> frozenset[str]:
+    """Return the events of `EVENTS` that the flags do not rule out.
+
+    A seed with a divergence has no damage, and has a backup only if both are requested.
+    """
+    if has_divergence:
+        ruled_out = ("damage: ",) if has_backup else ("damage: ", "backup: ")
+        return frozenset(one for one in EVENTS if not one.startswith(ruled_out))
+    return EVENTS - DIVERGENCE_EVENTS if has_backup or has_damage else EVENTS
+
+
 def describe(failed: Failed, turns: int) -> str:
     """Return the last events of a failed run, its error, and the command that replays it."""
     lines = [
@@ -188,7 +202,10 @@ def main(arguments: list[str] | None = None) -> int:
     write_line(summary(outcomes, time.perf_counter() - started))
     events = events_of(outcomes)
     write_line(", ".join(f"{name}: {count:,}" for name, count in sorted(events.items())))
-    missing = sorted(EVENTS - set(events))
+    required = required_events(
+        has_backup=options.backup, has_damage=options.damage, has_divergence=options.divergence
+    )
+    missing = sorted(required - set(events))
     if missing and not failures and len(outcomes) >= SEEDS_MIN:
         write_line(f"these events never occurred, so the run is not conclusive: {', '.join(missing)}")
         return 1

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import time
+from collections import Counter
 from typing import TYPE_CHECKING
 
 import pytest
@@ -111,6 +112,26 @@ def test_a_run_does_not_depend_on_the_real_disk(request: pytest.FixtureRequest) 
 
 def _root(config: pytest.Config) -> Path:
     return config.rootpath
+
+
+@pytest.mark.parametrize(
+    ("flags", "absent", "status"),
+    [
+        ("--backup", "divergence: outvoted", 0),
+        ("--damage", "kept a database that differed", 0),
+        ("--divergence", "backup: restore", 0),
+        ("--divergence", "damage: link", 0),
+        ("--backup", "backup: restore", 1),
+        ("--backup --divergence", "divergence: outvoted", 1),
+        ("", "divergence: outvoted", 1),
+    ],
+)
+def test_a_long_run_needs_each_event_that_its_flags_allow(
+    flags: str, absent: str, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    outcome = run.Outcome(1, 3, 1, cpu_s=1.0, events=Counter(run.EVENTS - {absent}))
+    monkeypatch.setattr(run, "run_seed", lambda *_: outcome)
+    assert run.main([f"--seeds={run.SEEDS_MIN}", *flags.split()]) == status
 
 
 def test_a_failed_run_prints_the_command_that_replays_it(capsys: pytest.CaptureFixture[str]) -> None:
