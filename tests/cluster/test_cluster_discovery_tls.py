@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from uuid import uuid4
 
 import pytest
 
@@ -71,7 +72,7 @@ def registry(kind: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[R
 def test_skip_verify_accepts_an_unknown_authority_and_a_wrong_name(
     kind: Kind, registry: Registry, tmp_path: Path, host: str
 ) -> None:
-    token = tmp_path.name
+    token = uuid4().hex
     with Server(kind, tmp_path, [*registry.flags(token, host), SKIP_VERIFY]):
         assert registry.count_members(token) == 1
 
@@ -80,7 +81,7 @@ def test_skip_verify_accepts_an_unknown_authority_and_a_wrong_name(
 def test_certificate_is_verified_without_skip_verify(
     kind: Kind, registry: Registry, tmp_path: Path, flags: list[str]
 ) -> None:
-    token = tmp_path.name
+    token = uuid4().hex
     member = Server(kind, tmp_path, [*registry.flags(token, "https://localhost"), *flags])
     member.ready_line = "unknown authority"
     with member:
@@ -90,7 +91,7 @@ def test_certificate_is_verified_without_skip_verify(
 def test_certificate_files_enable_tls_for_an_endpoint_without_a_scheme(
     kind: Kind, registry: Registry, tmp_path: Path
 ) -> None:
-    token = tmp_path.name
+    token = uuid4().hex
     flags = [*registry.flags(token, "localhost"), f"--discovery-cacert={registry.authority.ca}"]
     with Server(kind, tmp_path, flags):
         assert registry.count_members(token) == 1

@@ -13,6 +13,7 @@ import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from uuid import uuid4
 
 import pytest
 
@@ -41,7 +42,7 @@ def s3():
 @pytest.fixture(params=["memory", "directory", pytest.param("s3", marks=ON_S3)])
 def store(request, tmp_path):
     if request.param == "s3":
-        return open_store(request.getfixturevalue("s3").url(f"all clusters/{tmp_path.name}"))
+        return open_store(request.getfixturevalue("s3").url(f"all clusters/{uuid4().hex}"))
     return MemoryStore() if request.param == "memory" else open_store((tmp_path / "a b/new").as_uri())
 
 

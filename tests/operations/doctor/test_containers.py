@@ -83,7 +83,8 @@ def test_ports_that_other_machines_are_meant_to_reach_are_open(changes):
 def test_a_container_with_its_own_network_is_recognised(tmp_path, paths, expected):
     for path in paths:
         (tmp_path / path).mkdir(parents=True)
-    assert has_container_network(tmp_path) is expected
+    # Without the cache, because pytest 8 gives the path of a passed test to the next one.
+    assert has_container_network.__wrapped__(tmp_path) is expected
 
 
 def test_doctor_reads_whether_a_member_has_a_container_network():
