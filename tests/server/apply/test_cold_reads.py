@@ -48,6 +48,7 @@ async def cold_member(directory, monkeypatch, pods=PODS, repeats=5000, key_bytes
         server._runtime.background.scrubber._abandon()  # it would read the file
         server.member.state.backend._fetcher.check_interval_s = 60
         server.member.state.store.rows_max = 1024
+        server.member.inbox.pending.timeout_s = 60  # thousands of reads from a busy disk take long
         os.posix_fadvise(server.member.state.backend.database.descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
         yield server, client
 
