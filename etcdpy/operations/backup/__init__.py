@@ -23,6 +23,7 @@ Invariants:
     store            the interface of `directory_store`, `object_store` (S3, GCS, Azure) and `memory_store`
     location         parses the archive's URL
     catalog          lists what is restorable, and chooses the files for a moment (see `moments`)
+    overlaps         finds long segments where two members have uploaded the same entries
     replay           restores a moment: `bases` opens a base in a `workspace`, `applying` applies the log
     change_replay    reports the changes of keys during a replay; `authors` finds their user, member and time
     verification     checks a whole timeline; `comparison` compares two states

@@ -16,7 +16,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.foundation.escaping import printable
-from etcdpy.operations.backup import names
+from etcdpy.operations.backup import names, overlaps
 from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX
 from etcdpy.operations.backup.errors import (
     BackupError,
@@ -37,9 +37,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Segments overlap if one member continues the log while another member resumes it after a gap. A search for
-# an index examines this many preceding segments.
-OVERLAPS_MAX: Final = 8
 CACHED_HEADERS_MAX: Final = 64
 # `spans` reads all headers if a log has at most this many segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000
@@ -190,6 +187,8 @@ class TimelineCatalog:
                 self.bases.append(archive.read_manifest(timeline_id, index))
             except (DamagedError, NewerFormatError) as error:
                 self.problems[names.manifest_name(timeline_id, index)] = error
+        # Noted now, because `exclude` forgets a base whose snapshot is damaged.
+        self._forks = [one.index for one in self.bases if one.gap is not None or one is self.bases[0]]
         self.timeline = self._read_timeline()
 
     @property
@@ -307,6 +306,12 @@ class TimelineCatalog:
     def all_covering(self, index: int) -> Iterator[SegmentHeader]:
         """Yield the headers of the segments that contain entry `index`, latest first."""
         return (one for one in self._headers_up_to(index) if one.last_index >= index)
+
+    @functools.cached_property
+    def long_segments(self) -> list[overlaps.LongSegment]:
+        """The segments in which many others begin."""
+        # A copy, because `header` drops unreadable segments.
+        return list(overlaps.find_long(self.segments[:], self._forks, self.header))
 
     def segment_with(self, index: int) -> int:
         """Return the first index of the segment containing entry `index`, or `index` if none is listed."""
@@ -485,9 +490,13 @@ class TimelineCatalog:
         return found
 
     def _headers_up_to(self, index: int) -> Iterator[SegmentHeader]:
-        """Yield the last few headers that begin at or before `index`, latest first."""
-        end = bisect_right(self.segments, index)
-        return filter(None, map(self.header, reversed(self.segments[max(0, end - OVERLAPS_MAX) : end])))
+        """Yield the last few headers that begin at or before `index`, and long ones, latest first."""
+        nearest = overlaps.nearest(self.segments, index)
+        yield from filter(None, map(self.header, reversed(nearest)))
+        if nearest and self.segments and self.segments[0] < nearest[0]:
+            for header in (one.header for one in reversed(self.long_segments)):
+                if header.first_index < nearest[0] <= header.last_index and self.size_of(header.first_index):
+                    yield header
 
     @property
     def _is_long(self) -> bool:

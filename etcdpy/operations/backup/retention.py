@@ -62,9 +62,10 @@ def prune(
         NewerFormatError: a newer release has written to the timeline. Nothing was deleted.
     """
     catalog = TimelineCatalog(archive, timeline_id)
-    base = retention.first_needed(catalog.bases)
-    if base is None:
+    needed = retention.first_needed(catalog.bases)
+    if needed is None:
         return 0
+    base = _first_kept(catalog, needed)
     deleted = 0
     for name in _files_before(catalog, base):
         if not deleted:
@@ -74,6 +75,16 @@ def prune(
         archive.store.delete(name)
         deleted += 1
     return deleted
+
+
+def _first_kept(catalog: TimelineCatalog, needed: BaseManifest) -> BaseManifest:
+    """Return `needed`, or an earlier base without which a long segment could no longer be found."""
+    return next(
+        base
+        for base in reversed(catalog.bases)
+        if base.index <= needed.index
+        and not any(one.fork < base.index <= one.header.last_index for one in catalog.long_segments)
+    )
 
 
 def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:

@@ -1,0 +1,57 @@
+"""Finds the segments that a search by index would miss, because many others begin inside them.
+
+A log forks if one member resumes it after a gap while another member still uploads the missing entries, or if
+a slow member uploads pruned entries again. So it forks only at a base that closes a gap, or at the oldest
+base. The segments of the branches overlap until two of them end at the same entry.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from etcdpy.operations.backup.format import SegmentHeader
+
+# A search for an index examines this many preceding segments, and the long ones.
+OVERLAPS_MAX: Final = 8
+
+
+@dataclass(frozen=True, slots=True)
+class LongSegment:
+    """A segment that is not among the `nearest` of its last entry. It was found from the base at `fork`."""
+
+    header: SegmentHeader
+    fork: int
+
+
+def nearest(segments: Sequence[int], index: int) -> Sequence[int]:
+    """Return the last few of the sorted first indexes that are at most `index`."""
+    end = bisect_right(segments, index)
+    return segments[max(0, end - OVERLAPS_MAX) : end]
+
+
+def find_long(
+    segments: Sequence[int], forks: Iterable[int], read: Callable[[int], SegmentHeader | None]
+) -> Iterator[LongSegment]:
+    """Yield the long segments in index order.
+
+    Args:
+        segments: the first indexes of all segments, sorted.
+        forks: the indexes of the bases at which the log may fork, sorted.
+        read: returns the header for a first index, or None if it is unreadable.
+    """
+    position = reach = 0
+    for fork in forks:
+        position = max(position, bisect_right(segments, fork) - OVERLAPS_MAX)
+        reach = max(reach, fork)
+        # The branches have merged when a segment begins after the ends of all earlier ones.
+        while position < len(segments) and segments[position] <= reach:
+            if (header := read(segments[position])) is not None:
+                reach = max(reach, header.last_index)
+                if header.first_index < nearest(segments, header.last_index)[0]:
+                    yield LongSegment(header, fork)
+            position += 1

@@ -1,0 +1,137 @@
+"""A segment is found and kept however many segments of another member begin inside it."""
+
+import random
+from itertools import pairwise
+
+import pytest
+
+from etcdpy.operations.backup import names
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.archiver.checks import Checks
+from etcdpy.operations.backup.archiver.survey import Survey, look
+from etcdpy.operations.backup.errors import DamagedError
+from etcdpy.operations.backup.format import Gap
+from etcdpy.operations.backup.retention import prune
+from tests.operations.backup.archives import SECOND, History, back_to, ranges, read_moment
+
+
+def forked(short_segments=20):
+    """One member has continued after a gap with short segments, and another has uploaded 36 to 80."""
+    history = History()
+    history.base(5)
+    history.log(6, 35)
+    history.base(45, Gap(35, "compacted"))
+    history.log(46, 45 + short_segments, 1)
+    history.segment(36, 80)
+    return history
+
+
+def newest(history):
+    base, entries = read_moment(history.catalog())
+    assert entries == history.entries(base + 1, base + len(entries))
+    return base + len(entries)
+
+
+@pytest.mark.parametrize("short_segments", [7, 8, 20])
+@pytest.mark.parametrize("end", [80, 90])
+def test_a_long_segment_is_restored_and_is_no_damage(short_segments, end):
+    history = forked(short_segments)
+    history.log(81, end)
+    assert (ranges(history.catalog()), newest(history)) == ([(5, end)], end)
+    survey = look(history.archive, Survey.of_new(history.timeline), lists=True)
+    assert Checks(history.archive, 100, 1 << 20, lambda: False).run(survey) is None
+
+
+def test_the_log_may_be_linked_to_a_long_segment():
+    history = forked(35)
+    history.segment(81, 90)
+    assert newest(history) == 90
+
+
+def test_a_damaged_long_segment_ends_the_log():
+    history = forked()
+    catalog = history.catalog()
+    assert catalog.choose().last_index == 80
+    catalog.exclude(DamagedError(names.segment_name(history.id, 36), "is damaged"))
+    assert catalog.choose().last_index == 65
+
+
+def test_a_long_segment_is_found_although_the_base_of_the_gap_is_damaged():
+    history = forked()
+    catalog = history.catalog()
+    catalog.exclude(DamagedError(catalog.bases[1].name, "is damaged"))
+    assert read_moment(catalog) == (5, history.entries(6, 80))
+
+
+def test_a_long_segment_of_pruned_entries_is_found():
+    history = History()
+    history.base(5)
+    history.log(6, 60, 1)
+    history.base(30)
+    assert prune(history.archive, history.id, back_to(35))
+    history.log(10, 19, 1)
+    history.segment(20, 80)
+    assert newest(history) == 80
+
+
+def test_pruning_keeps_the_base_that_leads_to_a_long_segment_until_a_later_base_replaces_it():
+    history = forked()
+    history.base(60)
+    assert prune(history.archive, history.id, back_to(62))
+    assert (ranges(history.catalog()), newest(history)) == ([(45, 80)], 80)
+    history.log(81, 100)
+    history.base(95)
+    assert prune(history.archive, history.id, back_to(97))
+    catalog = history.catalog()
+    assert (ranges(catalog), list(catalog.segments)) == ([(95, 100)], [91])
+
+
+@pytest.mark.parametrize("deletions", range(5))
+def test_interrupted_pruning_hides_no_long_segment_after_the_kept_base(deletions):
+    history = forked(34)
+    history.segment(80, 81)
+    history.log(82, 100, 1)
+    history.segment(81, 120)
+    history.base(60)
+    history.base(82)
+    stops = iter([False] * deletions)
+    prune(history.archive, history.id, back_to(83), lambda: next(stops, True))
+    assert newest(history) == 120
+
+
+def test_a_log_without_a_fork_is_not_read_through():
+    history = History()
+    history.base(5)
+    history.log(6, 1000, 1)
+    history.store.counts.clear()
+    assert history.catalog().choose().last_index == 1000
+    assert history.store.counts["read"] < 20
+
+
+def upload(history, rng, firsts, first, last):
+    """Write segments as one member does, which stops when it meets a segment of another one."""
+    longest = rng.choice((1, 2, 60))
+    while first <= last and first not in firsts:
+        firsts.add(first)
+        first = history.segment(first, first + rng.randrange(longest)).last_index + 1
+    return first - 1
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_random_branches_and_interrupted_pruning_lose_no_entry(seed):
+    rng, history, firsts = random.Random(seed), History(), set()
+    history.base(5)
+    end = upload(history, rng, firsts, 6, rng.randrange(60, 120))
+    indexes = sorted(rng.sample(range(6, 60), 6))
+    for before, index in pairwise([5, *indexes]):
+        is_fork = rng.random() < 0.4
+        history.base(index, Gap(before, "compacted") if is_fork else None)
+        if is_fork:
+            end = max(end, upload(history, rng, firsts, index + 1, rng.randrange(60, 120)))
+    for index in indexes:
+        stops = iter([False] * rng.randrange(30))
+        prune(Archive(history.store), history.id, back_to(index), lambda stops=stops: next(stops, True))
+        assert newest(history) == end
+        moment = rng.randint(index, end)
+        base, entries = read_moment(history.catalog(), time_ns=moment * SECOND)
+        assert entries == history.entries(base + 1, moment)
