@@ -331,6 +331,28 @@ def test_an_archive_that_was_replaced_by_an_older_copy_gets_no_hole():
     assert_complete(cluster)
 
 
+def test_a_member_links_its_next_segment_to_the_one_that_has_replaced_its_last():
+    cluster = ArchivedCluster(1).start()
+    cluster.write(8.0)
+    cluster.settle()
+    timeline = cluster.timeline()
+    archive, last = timeline.archive, timeline.last_header()
+    ((_, entries),) = timeline.entries(last.first_index - 1, last.last_index)
+    header, revision, middle = timeline.covering(last.first_index - 1), last.revision_before, last.marks[0]
+    archive.store.delete(last.name)
+    count = middle.index + 1 - last.first_index
+    for part, marks in ((entries[:count], [middle]), (entries[count:], last.marks[1:])):
+        settings = {"release": last.release, "lease_ttl_min_s": last.lease_ttl_min_s}
+        header = archive.write_segment(
+            timeline.id, part, revision_before=revision, marks=marks, previous=header, **settings
+        )
+        revision = header.revision_after
+    cluster.write(2.0)
+    cluster.settle()
+    assert cluster.timeline().header(last.last_index + 1).previous_digest == header.digest
+    assert_complete(cluster)
+
+
 def test_a_copy_that_cannot_compare_its_log_does_not_continue_the_timeline_of_its_original():
     original = ArchivedCluster(1, snapshot_count=20).start()
     original.settle()
