@@ -174,7 +174,7 @@ class TimelineCatalog:
         self.problems: dict[str, BackupError] = {}
         self.bases: list[BaseManifest] = []
         self.is_checked = False
-        base_indexes = archive.base_indexes(timeline_id)
+        self._base_indexes = base_indexes = archive.base_indexes(timeline_id)
         listed = dict(archive.segment_sizes(timeline_id))
         self.segments = array("Q", sorted(listed))
         self._sizes = array("Q", map(listed.__getitem__, self.segments))
@@ -187,8 +187,6 @@ class TimelineCatalog:
                 self.bases.append(archive.read_manifest(timeline_id, index))
             except (DamagedError, NewerFormatError) as error:
                 self.problems[names.manifest_name(timeline_id, index)] = error
-        # Noted now, because `exclude` forgets a base whose snapshot is damaged.
-        self._forks = [one.index for one in self.bases if one.gap is not None or one is self.bases[0]]
         self.timeline = self._read_timeline()
 
     @property
@@ -311,7 +309,7 @@ class TimelineCatalog:
     def long_segments(self) -> list[overlaps.LongSegment]:
         """The segments in which many others begin."""
         # A copy, because `header` drops unreadable segments.
-        return list(overlaps.find_long(self.segments[:], self._forks, self.header))
+        return list(overlaps.find_long(self.segments[:], self._base_indexes, self.header))
 
     def segment_with(self, index: int) -> int:
         """Return the first index of the segment containing entry `index`, or `index` if none is listed."""
@@ -429,8 +427,10 @@ class TimelineCatalog:
         def is_reached(mark: Mark) -> bool:
             return time_ns is None or mark.time_ns <= time_ns
 
-        header = self._last_reached(lambda one: is_reached(one.marks[0]))
-        marks = [*(header.marks if header else ()), *(one.mark for one in self.bases)]
+        marks = [one.mark for one in self.bases if is_reached(one.mark)]
+        after_index = marks[-1].index if marks else 0
+        for header in self._around_last_reached(lambda one: is_reached(one.marks[0]), after_index):
+            marks += header.marks
         mark = max(filter(is_reached, marks), key=lambda one: (one.index, one.time_ns), default=None)
         base = next((one for one in reversed(self.bases) if mark and one.index <= mark.index), None)
         if mark is None or base is None:
@@ -474,8 +474,37 @@ class TimelineCatalog:
     # ---- the log
 
     def _last_reached(self, is_reached: Callable[[SegmentHeader], bool]) -> SegmentHeader | None:
-        """Bisect for the last header that satisfies `is_reached`. All earlier headers must satisfy it too."""
-        found, low, high = None, 0, len(self.segments)
+        """Return the last header that satisfies `is_reached`. All earlier headers must satisfy it too."""
+        found = self._bisect(is_reached)
+        while found and (longer := self.covering(found.last_index + 1)) and is_reached(longer):
+            found = longer
+        return found
+
+    def _around_last_reached(
+        self, is_reached: Callable[[SegmentHeader], bool], after_index: int
+    ) -> Iterator[SegmentHeader]:
+        """Yield the headers that may have the last reached mark from `after_index` on.
+
+        Where the log forks, each branch has the times at which its own member applied the entries. Either can
+        have the better mark, and a late mark in one can end the bisection too early.
+        """
+        found = self._bisect(is_reached, after_index)
+        index = reach = after_index if found is None else found.first_index
+        for header in self.all_covering(index):
+            reach = max(reach, header.last_index)
+            yield header
+        for header in filter(None, map(self.header, self.listed(index, self._listed_index_max))):
+            is_alone = header.first_index > reach and not self.listed(header.first_index, header.last_index)
+            if is_alone and not is_reached(header):
+                return
+            reach = max(reach, header.last_index)
+            yield header
+
+    def _bisect(
+        self, is_reached: Callable[[SegmentHeader], bool], after_index: int = 0
+    ) -> SegmentHeader | None:
+        """Search the segments that begin after `after_index` for the last one that satisfies `is_reached`."""
+        found, low, high = None, bisect_right(self.segments, after_index), len(self.segments)
         while low < high:
             middle = high - 1 if high == len(self.segments) else (low + high) // 2  # usually the last
             header = self.header(self.segments[middle])
@@ -485,8 +514,6 @@ class TimelineCatalog:
                 found, low = header, middle + 1
             else:
                 high = middle
-        while found and (longer := self.covering(found.last_index + 1)) and is_reached(longer):
-            found = longer
         return found
 
     def _headers_up_to(self, index: int) -> Iterator[SegmentHeader]:

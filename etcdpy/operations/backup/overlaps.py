@@ -1,8 +1,8 @@
 """Finds the segments that a search by index would miss, because many others begin inside them.
 
 A log forks if one member resumes it after a gap while another member still uploads the missing entries, or if
-a slow member uploads pruned entries again. So it forks only at a base that closes a gap, or at the oldest
-base. The segments of the branches overlap until two of them end at the same entry.
+a slow member uploads pruned entries again. Either way, the branches pass a base. Their segments overlap until
+two of them end at the same entry.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from etcdpy.operations.backup.format import SegmentHeader
 
@@ -35,18 +35,20 @@ def nearest(segments: Sequence[int], index: int) -> Sequence[int]:
 
 
 def find_long(
-    segments: Sequence[int], forks: Iterable[int], read: Callable[[int], SegmentHeader | None]
+    segments: Sequence[int], bases: Sequence[int], read: Callable[[int], SegmentHeader | None]
 ) -> Iterator[LongSegment]:
     """Yield the long segments in index order.
 
     Args:
         segments: the first indexes of all segments, sorted.
-        forks: the indexes of the bases at which the log may fork, sorted.
+        bases: the indexes of all bases, sorted. A manifest may be damaged, or may not record its gap.
         read: returns the header for a first index, or None if it is unreadable.
     """
     position = reach = 0
-    for fork in forks:
-        position = max(position, bisect_right(segments, fork) - OVERLAPS_MAX)
+    for fork in bases:
+        # The log may have forked at a pruned base, so more than one branch can pass the oldest one.
+        earlier = OVERLAPS_MAX if fork == bases[0] else 1
+        position = max(position, bisect_right(segments, fork) - earlier)
         reach = max(reach, fork)
         # The branches have merged when a segment begins after the ends of all earlier ones.
         while position < len(segments) and segments[position] <= reach:

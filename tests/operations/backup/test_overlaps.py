@@ -10,19 +10,19 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.errors import DamagedError
-from etcdpy.operations.backup.format import Gap
+from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, ranges, read_moment
 
 
-def forked(short_segments=20):
+def forked(short_segments=20, marks=None, *, records_gap=True):
     """One member has continued after a gap with short segments, and another has uploaded 36 to 80."""
     history = History()
     history.base(5)
     history.log(6, 35)
-    history.base(45, Gap(35, "compacted"))
+    history.base(45, Gap(35, "compacted") if records_gap else None)
     history.log(46, 45 + short_segments, 1)
-    history.segment(36, 80)
+    history.segment(36, 80, marks)
     return history
 
 
@@ -39,6 +39,7 @@ def test_a_long_segment_is_restored_and_is_no_damage(short_segments, end):
     history.log(81, end)
     assert (ranges(history.catalog()), newest(history)) == ([(5, end)], end)
     survey = look(history.archive, Survey.of_new(history.timeline), lists=True)
+    assert survey.end.index == end, "a starting member compares its log with the last entry"
     assert Checks(history.archive, 100, 1 << 20, lambda: False).run(survey) is None
 
 
@@ -61,6 +62,42 @@ def test_a_long_segment_is_found_although_the_base_of_the_gap_is_damaged():
     catalog = history.catalog()
     catalog.exclude(DamagedError(catalog.bases[1].name, "is damaged"))
     assert read_moment(catalog) == (5, history.entries(6, 80))
+
+
+@pytest.mark.parametrize("manifest", ["lacks the gap", "is damaged"])
+def test_a_long_segment_is_found_and_kept_without_a_record_of_the_gap(manifest):
+    history = forked(records_gap=False)
+    if manifest == "is damaged":
+        history.store.contents[names.manifest_name(history.id, 45)] = b"x"
+    history.base(60)
+    assert newest(history) == 80
+    prune(history.archive, history.id, back_to(62))
+    assert newest(history) == 80
+
+
+@pytest.mark.parametrize("short_segments", [3, 20])
+@pytest.mark.parametrize("exact", [(), (40,)], ids=str)
+def test_a_time_gets_the_exact_mark_of_a_short_segment_inside_a_late_one(short_segments, exact):
+    marks = [*(Mark(one, one, one * SECOND) for one in exact), Mark(80, 80, 80 * SECOND, True)]
+    catalog, last = forked(short_segments, marks).catalog(), 45 + short_segments
+    for index in range(45, 80):
+        choice = catalog.choose(time_ns=index * SECOND + SECOND // 2)
+        assert (choice.revision, choice.has_late_writes) == (min(index, last), index >= last)
+
+
+@pytest.mark.parametrize("end", [71, 75, 90, 120])
+def test_late_segments_before_and_inside_a_fork_hide_no_later_time(end):
+    history = History()
+    history.base(5)
+    history.log(6, 15)
+    for after, last in pairwise([*range(15, 45), *range(46, 71, 2)]):
+        history.segment(after + 1, last, [Mark(last, last, 200 * SECOND, True)])
+    history.base(45, Gap(15, "compacted"))
+    history.log(46, 67, 2)
+    history.segment(68, 70)
+    history.log(71, end, 1)
+    for index in range(45, end + 1):
+        assert history.catalog().choose(time_ns=index * SECOND).revision == index
 
 
 def test_a_long_segment_of_pruned_entries_is_found():

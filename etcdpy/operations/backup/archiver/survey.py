@@ -8,6 +8,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
+from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
 from etcdpy.operations.backup.format import Timeline, recorded_retention_s
 
@@ -186,6 +187,11 @@ def _list(archive: Archive, known: Survey) -> Survey:
     after = end.header.first_index if end.header else 0
     if last := max(archive.segment_indexes(timeline_id, max(after - 1, 0)), default=0):
         header = end.header if end.header and last == after else archive.read_header(timeline_id, last)
+        if end.header is None:
+            # If segments overlap, the one that begins last may not end last. A member that has followed the
+            # log need not know: it uploads the same entries again.
+            longest = TimelineCatalog(archive, timeline_id).last_header()
+            header = longest if longest is not None and longest.last_index > header.last_index else header
         end = End.of_segment(header) if header.last_index > end.index else end
     base = _newest_base(archive, timeline_id, known.base)
     if base is not None and base.gap is not None and base.index > end.index:
