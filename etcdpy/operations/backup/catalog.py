@@ -307,9 +307,9 @@ class TimelineCatalog:
 
     @functools.cached_property
     def long_segments(self) -> list[overlaps.LongSegment]:
-        """The segments in which many others begin."""
-        # A copy, because `header` drops unreadable segments.
-        return list(overlaps.find_long(self.segments[:], self._base_indexes, self.header))
+        """The segments in which many others begin. The search reads old files, so it adds no `problems`."""
+        read = functools.partial(self._read_header, self.id)
+        return list(overlaps.find_long(self.segments, self._base_indexes, read))
 
     def segment_with(self, index: int) -> int:
         """Return the first index of the segment containing entry `index`, or `index` if none is listed."""

@@ -11,6 +11,8 @@ from bisect import bisect_right
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
@@ -35,14 +37,14 @@ def nearest(segments: Sequence[int], index: int) -> Sequence[int]:
 
 
 def find_long(
-    segments: Sequence[int], bases: Sequence[int], read: Callable[[int], SegmentHeader | None]
+    segments: Sequence[int], bases: Sequence[int], read: Callable[[int], SegmentHeader]
 ) -> Iterator[LongSegment]:
     """Yield the long segments in index order.
 
     Args:
         segments: the first indexes of all segments, sorted.
         bases: the indexes of all bases, sorted. A manifest may be damaged, or may not record its gap.
-        read: returns the header for a first index, or None if it is unreadable.
+        read: returns the header for a first index.
     """
     position = reach = 0
     for fork in bases:
@@ -52,7 +54,14 @@ def find_long(
         reach = max(reach, fork)
         # The branches have merged when a segment begins after the ends of all earlier ones.
         while position < len(segments) and segments[position] <= reach:
-            if (header := read(segments[position])) is not None:
+            try:
+                header = read(segments[position])
+            except MissingError:
+                pass  # it was pruned after the listing
+            except (DamagedError, NewerFormatError):
+                # Its end is unknown, and its branch may continue.
+                reach = max(reach, segments[min(position + OVERLAPS_MAX, len(segments) - 1)])
+            else:
                 reach = max(reach, header.last_index)
                 if header.first_index < nearest(segments, header.last_index)[0]:
                     yield LongSegment(header, fork)

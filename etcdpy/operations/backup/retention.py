@@ -63,9 +63,9 @@ def prune(
     """
     catalog = TimelineCatalog(archive, timeline_id)
     needed = retention.first_needed(catalog.bases)
-    if needed is None:
+    base = None if needed is None else _first_kept(catalog, needed)
+    if base is None:
         return 0
-    base = _first_kept(catalog, needed)
     deleted = 0
     for name in _files_before(catalog, base):
         if not deleted:
@@ -77,14 +77,16 @@ def prune(
     return deleted
 
 
-def _first_kept(catalog: TimelineCatalog, needed: BaseManifest) -> BaseManifest:
-    """Return `needed`, or an earlier base without which a long segment could no longer be found."""
-    return next(
-        base
-        for base in reversed(catalog.bases)
-        if base.index <= needed.index
-        and not any(one.fork < base.index <= one.header.last_index for one in catalog.long_segments)
-    )
+def _first_kept(catalog: TimelineCatalog, needed: BaseManifest) -> BaseManifest | None:
+    """Return `needed`, or an earlier base without which a long segment could no longer be found.
+
+    Return None if that base is unreadable.
+    """
+    for base in reversed(catalog.bases):
+        hides_segment = any(one.fork < base.index <= one.header.last_index for one in catalog.long_segments)
+        if base.index <= needed.index and not hides_segment:
+            return base
+    return None
 
 
 def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:

@@ -136,6 +136,45 @@ def test_interrupted_pruning_hides_no_long_segment_after_the_kept_base(deletions
     assert newest(history) == 120
 
 
+def test_nothing_is_pruned_if_the_oldest_base_is_damaged_and_leads_to_a_long_segment():
+    history = forked()
+    history.base(60)
+    prune(history.archive, history.id, back_to(62))
+    history.store.contents[names.manifest_name(history.id, 45)] = b"x"
+    assert prune(history.archive, history.id, back_to(62)) == 0
+    assert newest(history) == 80
+
+
+def test_a_damaged_segment_hides_no_long_one_that_follows_it():
+    history = History()
+    history.base(5)
+    history.log(6, 35)
+    history.base(45, Gap(35, "compacted"))
+    history.segment(46, 49)
+    history.log(50, 53, 2)
+    history.log(54, 75, 1)
+    damaged = history.segment(36, 50)
+    history.segment(51, 100)
+    history.base(70)
+    history.store.contents[damaged.name] = b"x"
+    assert newest(history) == 100
+    prune(history.archive, history.id, back_to(72))
+    assert newest(history) == 100
+
+
+def test_an_unreadable_segment_at_an_old_base_is_no_problem_of_a_restore_and_is_pruned():
+    history = History()
+    history.base(5)
+    damaged = history.log(6, 305)[2]
+    history.base(30)
+    history.base(250)
+    history.store.contents[damaged.name] = b"x"
+    catalog = history.catalog()
+    assert (catalog.choose().last_index, catalog.problems) == (305, {})
+    prune(history.archive, history.id, back_to(255))
+    assert damaged.name not in history.store.contents
+
+
 def test_a_log_without_a_fork_is_not_read_through():
     history = History()
     history.base(5)
