@@ -9,12 +9,12 @@ import signal
 import subprocess
 import sys
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
 from etcdpy.client import Client, rpcs
-from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
+from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace, Unavailable
 from etcdpy.client.keys import prefix
 from etcdpy.client.settings import Settings
 from etcdpy.commands.commandline.parser import parse
@@ -32,6 +32,7 @@ from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import built_kind, clean_environment
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -507,7 +508,10 @@ def test_a_large_rollback_that_is_killed_needs_little_memory(request, kind, coun
             puts = [{"key": b"/\xfe%07d" % number, "value": value} for number in range(first, first + step)]
             txn = pb.TxnRequest(success=[{"request_put": put} for put in puts])
             then = client.call(rpcs.TXN, txn).header.revision
-        client.delete(prefix("/"))
+        with suppress(Unavailable):  # the request may time out on the server, which still applies it
+            client.delete(prefix("/"))
+        first_key = pb.RangeRequest(key=b"/\xfe%07d" % 0, serializable=True)
+        eventually(lambda: not client.call(rpcs.RANGE, first_key).count, 300)
         connection = (f"--endpoints={server.endpoint}", "--command-timeout=60s")
         arguments = (*PROGRAM, *connection, "rollback", "/", "--prefix", f"--to-rev={then}", "--yes")
         with (
