@@ -43,8 +43,8 @@ RETRIED_CODES = (
     grpc.StatusCode.FAILED_PRECONDITION,
     grpc.StatusCode.CANCELLED,
 )
-# etcd sends these with the code UNKNOWN, while the leader changes or the member stops.
-RETRIED_TEXTS = ("raft proposal dropped", "raft: stopped")
+# etcd sends these with the code UNKNOWN: the leader changes, the member stops, or the deadline has passed.
+RETRIED_TEXTS = ("raft proposal dropped", "raft: stopped", "context deadline exceeded")
 
 
 class Writer:
