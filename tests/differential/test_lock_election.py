@@ -13,6 +13,8 @@ from etcdpy.proto import election_pb2 as el
 from etcdpy.proto import lock_pb2 as lk
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import OPTIONS, Client
+from tests.support.scrape import scrape
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.cluster
 
 SECONDS_MAX = 20.0
+# Long enough for the write of a waiter's key on a busy machine.
+DEADLINE_SECONDS = 3.0
 LEASE_SECONDS = 600
 NO_LEASE = "etcdserver: requested lease not found"
 _numbers = count(1)
@@ -42,8 +46,9 @@ METHODS: dict[type[Message], tuple[str, type[Message]]] = {
 class LockClient:
     """Calls the Lock and Election services, and reads the keys that they create."""
 
-    def __init__(self, channel: grpc.Channel, client: Client) -> None:
+    def __init__(self, endpoint: str, channel: grpc.Channel, client: Client) -> None:
         self.client = client
+        self._endpoint = endpoint
         self._channel = channel
 
     def start(self, request: Message, timeout: float = SECONDS_MAX) -> Any:
@@ -55,6 +60,20 @@ class LockClient:
             response_deserializer=response.FromString,
         )
         return method.future(request, timeout=timeout)
+
+    def start_waiting(self, request: Message) -> Any:
+        """Start a call inside `watching`, and return its future once the server waits for the key before it.
+
+        The event of the new key is too early a sign: a server keeps the key of a call that is cancelled
+        before the write is answered.
+        """
+        eventually(lambda: self._watchers() == 1)
+        call = self.start(request)
+        eventually(lambda: self._watchers() == 2)
+        return call
+
+    def _watchers(self) -> float:
+        return scrape(self._endpoint).value("etcd_debugging_mvcc_watcher_total")
 
     def call(self, request: Message) -> Any:
         return self.start(request).result()
@@ -97,7 +116,7 @@ def wait_for_events(stream: WatchStream, number: int) -> bool:
 @pytest.fixture
 def locks(either_server: Server, either_client: Client) -> Iterator[LockClient]:
     with grpc.insecure_channel(either_server.endpoint, options=OPTIONS) as channel:
-        yield LockClient(channel, either_client)
+        yield LockClient(either_server.endpoint, channel, either_client)
 
 
 @pytest.fixture
@@ -175,17 +194,16 @@ def test_cancelled_lock_request_deletes_its_key(locks: LockClient, name: bytes, 
     first, second, third = (locks.lease() for _ in range(3))
     held = locks.call(lk.LockRequest(name=name, lease=first))
     with locks.watching(name) as stream:
-        leaving = locks.start(
-            lk.LockRequest(name=name, lease=second), SECONDS_MAX if kind == "cancel" else 0.5
-        )
+        request = lk.LockRequest(name=name, lease=second)
+        leaving = locks.start_waiting(request) if kind == "cancel" else locks.start(request, DEADLINE_SECONDS)
         assert wait_for_events(stream, 1)
         staying = locks.start(lk.LockRequest(name=name, lease=third))
         assert wait_for_events(stream, 2)
         if kind == "cancel":
             leaving.cancel()
         assert wait_for_events(stream, 3)
-        gone = stream.responses[-1].events[0]
-        assert (gone.type, gone.kv.key) == (1, name + b"/%x" % second)
+        events = [event for response in stream.responses for event in response.events]
+        assert [event.kv.key for event in events if event.type == 1] == [name + b"/%x" % second]
     unlocked = locks.call(lk.UnlockRequest(key=held.key))
     assert staying.result().header.revision >= unlocked.header.revision
     assert staying.result().key == name + b"/%x" % third
@@ -256,7 +274,7 @@ def test_cancelled_campaign_deletes_its_key(locks: LockClient, name: bytes) -> N
     first, second = locks.lease(), locks.lease()
     won = locks.call(el.CampaignRequest(name=name, lease=first, value=b"a"))
     with locks.watching(name) as stream:
-        leaving = locks.start(el.CampaignRequest(name=name, lease=second, value=b"b"))
+        leaving = locks.start_waiting(el.CampaignRequest(name=name, lease=second, value=b"b"))
         assert wait_for_events(stream, 1)
         leaving.cancel()
         assert wait_for_events(stream, 2)
