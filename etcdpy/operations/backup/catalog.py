@@ -129,6 +129,7 @@ class Catalog:
             )
         if len(found) != 1:
             raise NotRestorableError("\n".join([problem, *(one.describe() for one in self.timelines)]))
+        found[0].search_forks()
         return found[0]
 
     def highest_revision(self) -> int:
@@ -174,6 +175,7 @@ class TimelineCatalog:
         self.problems: dict[str, BackupError] = {}
         self.bases: list[BaseManifest] = []
         self.is_checked = False
+        self._has_searched_forks = False
         self._base_indexes = base_indexes = archive.base_indexes(timeline_id)
         listed = dict(archive.segment_sizes(timeline_id))
         self.segments = array("Q", sorted(listed))
@@ -202,6 +204,7 @@ class TimelineCatalog:
             NotRestorableError: the moment is too old, too new, in a gap, or needs a file in `problems`.
             NewerFormatError: a newer release has written to this timeline.
         """
+        self.search_forks()
         choice = self._choose_time(time_ns) if revision is None else self._choose_revision(revision)
         for error in self.problems.values():
             if isinstance(error, NewerFormatError) and (
@@ -293,8 +296,7 @@ class TimelineCatalog:
         try:
             return self._read_header(self.id, first_index)
         except (DamagedError, NewerFormatError) as error:
-            self.problems.setdefault(names.segment_name(self.id, first_index), error)
-            self._drop_segment(first_index)
+            self._exclude_segment(first_index, error)
             return None
 
     def covering(self, index: int) -> SegmentHeader | None:
@@ -310,6 +312,28 @@ class TimelineCatalog:
         """The segments in which many others begin. The search reads old files, so it adds no `problems`."""
         read = functools.partial(self._read_header, self.id)
         return list(overlaps.find_long(self.segments, self._base_indexes, read))
+
+    def search_forks(self) -> None:
+        """Make `long_segments` complete, which means reading every header if the log may have forked.
+
+        An unreadable segment may then be the end of a branch, so it is added to `problems` however old it is.
+        """
+        if self._has_searched_forks:
+            return
+        listed, found = self.segments[:], []
+        if overlaps.may_have_forked(
+            listed, self._base_indexes, functools.partial(self._read_header, self.id)
+        ):
+            with self._read_ahead(functools.partial(self.archive.read_header, self.id), listed) as ahead:
+                for first_index in listed:
+                    try:
+                        if overlaps.is_long(listed, header := ahead.get(first_index)):
+                            found.append(overlaps.LongSegment(header))
+                    except MissingError:
+                        pass  # it was pruned after the listing
+                    except (DamagedError, NewerFormatError) as error:
+                        self._exclude_segment(first_index, error)
+        self.long_segments, self._has_searched_forks = found, True
 
     def segment_with(self, index: int) -> int:
         """Return the first index of the segment containing entry `index`, or `index` if none is listed."""
@@ -344,6 +368,8 @@ class TimelineCatalog:
         for base in later:
             if base.gap is not None and base.gap.after_index <= last_index:
                 return base.gap.reason
+        if later and later[0].gap is None and self._resumes_after(later[0], last_index):
+            return "the members resumed the log after a base"
         # A base is uploaded immediately, but the entries just before it may arrive up to an interval later.
         is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
         return "the log has not reached the next base" if is_ahead else None
@@ -353,6 +379,7 @@ class TimelineCatalog:
 
         `advance` is called once per header.
         """
+        self.search_forks()
         previous, first = None, self.covering(after_index) if after_index else None
         indexes = self.listed(first.first_index - 1 if first else after_index, self._listed_index_max)
         with self._read_ahead(self._check_header, indexes) as ahead:
@@ -362,8 +389,7 @@ class TimelineCatalog:
                     header = ahead.get(first_index)
                     self._check_link(previous, header)
                 except (DamagedError, NewerFormatError) as error:
-                    self.problems.setdefault(names.segment_name(self.id, first_index), error)
-                    self._drop_segment(first_index)
+                    self._exclude_segment(first_index, error)
                     continue
                 if previous is not None and first_index > previous.last_index + 1:
                     self._holes.add(previous.last_index + 1)
@@ -572,12 +598,25 @@ class TimelineCatalog:
         is_linked = (
             may_be_replaced
             or header.previous_digest in ("", previous.digest)
-            or any(one.digest == header.previous_digest for one in self._headers_up_to(previous.last_index))
+            or self._has_predecessor(header)
         )
         if not is_linked or header.revision_before != previous.revision_after:
             raise DamagedError(
                 header.name, f"does not continue {previous.name}: they are of different histories"
             )
+
+    def _has_predecessor(self, header: SegmentHeader) -> bool:
+        """Return whether the segment that `header` is linked to exists, possibly in another branch."""
+        if any(one.digest == header.previous_digest for one in self._headers_up_to(header.first_index - 1)):
+            return True
+        if self._has_searched_forks:
+            return False
+        self.search_forks()
+        return self._has_predecessor(header)
+
+    def _exclude_segment(self, first_index: int, error: BackupError) -> None:
+        self.problems.setdefault(names.segment_name(self.id, first_index), error)
+        self._drop_segment(first_index)
 
     def _drop_segment(self, first_index: int) -> None:
         self._holes.add(first_index)
@@ -599,6 +638,16 @@ class TimelineCatalog:
             last = max([base.mark, *(one.marks[-1] for one in headers)], key=lambda mark: mark.index)
             if problems == len(self.problems):  # otherwise a new hole was found, so search again
                 return last
+
+    def _resumes_after(self, base: BaseManifest, last_index: int) -> bool:
+        """Return whether the segment after `last_index` begins a new chain at a base.
+
+        A base that existed before the gap that it closes has no record of the gap.
+        """
+        if list(self.listed(last_index, base.index + 1)) != [base.index + 1]:
+            return False
+        header = self.header(base.index + 1)
+        return header is not None and not header.previous_digest
 
     def _end_reason(self, last_index: int, following: BaseManifest | None) -> str:
         if last_index >= (following.index if following else self._listed_index_max):

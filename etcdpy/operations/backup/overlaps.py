@@ -3,12 +3,17 @@
 A log forks if one member resumes it after a gap while another member still uploads the missing entries, or if
 a slow member uploads pruned entries again. Either way, the branches pass a base. Their segments overlap until
 two of them end at the same entry.
+
+Members look at the archive often, so they only follow the branches from each base, with `find_long`. If that
+loses a branch, a member uploads its entries again. A restore has no second chance, so it reads every header
+of a log that `may_have_forked`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
@@ -24,16 +29,39 @@ OVERLAPS_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class LongSegment:
-    """A segment that is not among the `nearest` of its last entry. It was found from the base at `fork`."""
+    """A segment that `is_long`. `fork` is the index of the base from which `find_long` has reached it."""
 
     header: SegmentHeader
-    fork: int
+    fork: int = 0
 
 
 def nearest(segments: Sequence[int], index: int) -> Sequence[int]:
     """Return the last few of the sorted first indexes that are at most `index`."""
     end = bisect_right(segments, index)
     return segments[max(0, end - OVERLAPS_MAX) : end]
+
+
+def is_long(segments: Sequence[int], header: SegmentHeader) -> bool:
+    """Return whether a segment is not among the `nearest` of its last entry."""
+    return header.first_index < nearest(segments, header.last_index)[0]
+
+
+def may_have_forked(
+    segments: Sequence[int], bases: Sequence[int], read: Callable[[int], SegmentHeader]
+) -> bool:
+    """Return whether the log is anything but one chain at a base. The arguments are those of `find_long`."""
+    if bases and bisect_right(segments, bases[0]) > 1:
+        return True  # pruning leaves only one segment here, unless others overlap it
+    for base in bases:
+        # The entries that a slow member has uploaded again end before the segment that pruning has left.
+        end = bisect_right(segments, base)
+        for first, following in pairwise(segments[max(0, end - 2) : end + 1]):
+            try:
+                if read(first).last_index + 1 != following:
+                    return True
+            except (DamagedError, NewerFormatError):
+                return True
+    return False
 
 
 def find_long(
@@ -63,6 +91,6 @@ def find_long(
                 reach = max(reach, segments[min(position + OVERLAPS_MAX, len(segments) - 1)])
             else:
                 reach = max(reach, header.last_index)
-                if header.first_index < nearest(segments, header.last_index)[0]:
+                if is_long(segments, header):
                     yield LongSegment(header, fork)
             position += 1

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
-from etcdpy.operations.backup.errors import NewerFormatError
+from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -67,7 +68,7 @@ def prune(
     if base is None:
         return 0
     deleted = 0
-    for name in _files_before(catalog, base):
+    for name in _files_before(catalog, base, _first_kept_segment(catalog, base, should_stop)):
         if not deleted:
             _check_replacement(catalog, base)
         if should_stop():
@@ -97,27 +98,39 @@ def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
     catalog.archive.check_base(base)
 
 
-def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]:
+def _first_kept_segment(catalog: TimelineCatalog, base: BaseManifest, should_stop: Callable[[], bool]) -> int:
+    """Return the first index of the first segment that reaches a base, or else of the last one before it.
+
+    That segment holds the marks around the base. In an idle cluster it is also the end of the archived log,
+    which members compare with their own logs. Each earlier header is read, because where segments overlap,
+    any of them can have the only copy of later entries, or be the one that the next segment is linked to.
+    """
+    first_kept = 0
+    for first_index in catalog.listed(0, base.index):
+        if should_stop():
+            break
+        with suppress(DamagedError):
+            header = catalog.archive.read_header(catalog.id, first_index)
+            first_kept = first_index
+            if header.last_index >= base.index:
+                break
+    return first_kept
+
+
+def _files_before(catalog: TimelineCatalog, base: BaseManifest, first_kept: int) -> Iterator[str]:
     """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
     # A segment that is uploaded after the catalog was made may reach beyond the base, so it is not deleted.
     # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
-    segments = catalog.listed(0, base.index)
+    segments = catalog.listed(0, first_kept - 1)
     listed = sorted(store.files(bases))
     for pattern in (names.MANIFEST, names.BASE_FILE, names.TEMPORARY):
         for found in filter(None, map(pattern.fullmatch, listed)):
             if int(found[1]) < base.index:
                 yield f"{bases}/{found[0]}"
-    # Also keep the last segment that begins at or before the base: it holds the marks around the base. In an
-    # idle cluster it is also the end of the archived log, which members compare with their own logs.
-    first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
-    # If segments overlap, an earlier one can have the only copy of some entries, or be the one that the
-    # next segment is linked to.
-    first_kept = min([first_kept, *(one.first_index for one in catalog.all_covering(base.index))])
     for index in segments:
-        if index < first_kept:
-            yield names.segment_name(catalog.id, index)
+        yield names.segment_name(catalog.id, index)
     for found in list(filter(None, map(names.TEMPORARY.fullmatch, store.files(log)))):
         if int(found[1]) < first_kept:
             yield f"{log}/{found[0]}"

@@ -54,6 +54,7 @@ class _Verification:
 
     def run(self) -> Report:
         timeline, report = self._timeline, self._report
+        timeline.search_forks()
         expected: Summary | None = None
         bases = list(timeline.bases)
         for base, following in zip(bases, [*bases[1:], None], strict=False):

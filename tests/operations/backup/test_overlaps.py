@@ -5,11 +5,11 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.operations.backup import names
-from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup import documents, names
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
-from etcdpy.operations.backup.errors import DamagedError
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, ranges, read_moment
@@ -30,6 +30,13 @@ def newest(history):
     base, entries = read_moment(history.catalog())
     assert entries == history.entries(base + 1, base + len(entries))
     return base + len(entries)
+
+
+def prune_some(history, second, deletions):
+    """Prune, and stop after a number of deletions."""
+    files = history.store.contents
+    left = len(files) - deletions
+    prune(history.archive, history.id, back_to(second), lambda: len(files) <= left)
 
 
 @pytest.mark.parametrize("short_segments", [7, 8, 20])
@@ -131,8 +138,7 @@ def test_interrupted_pruning_hides_no_long_segment_after_the_kept_base(deletions
     history.segment(81, 120)
     history.base(60)
     history.base(82)
-    stops = iter([False] * deletions)
-    prune(history.archive, history.id, back_to(83), lambda: next(stops, True))
+    prune_some(history, 83, deletions)
     assert newest(history) == 120
 
 
@@ -162,7 +168,7 @@ def test_a_damaged_segment_hides_no_long_one_that_follows_it():
     assert newest(history) == 100
 
 
-def test_an_unreadable_segment_at_an_old_base_is_no_problem_of_a_restore_and_is_pruned():
+def test_an_unreadable_segment_at_an_old_base_does_not_hinder_a_restore_and_is_pruned():
     history = History()
     history.base(5)
     damaged = history.log(6, 305)[2]
@@ -170,15 +176,110 @@ def test_an_unreadable_segment_at_an_old_base_is_no_problem_of_a_restore_and_is_
     history.base(250)
     history.store.contents[damaged.name] = b"x"
     catalog = history.catalog()
-    assert (catalog.choose().last_index, catalog.problems) == (305, {})
+    assert (catalog.choose().last_index, list(catalog.problems)) == (305, [damaged.name])
     prune(history.archive, history.id, back_to(255))
     assert damaged.name not in history.store.contents
+
+
+def test_a_restore_names_an_unreadable_segment_that_may_end_the_log():
+    history = forked()
+    name = names.segment_name(history.id, 36)
+    history.store.contents[name] = b"x"
+    catalog = history.catalog()
+    assert (catalog.choose().last_index, list(catalog.problems)) == (65, [name])
+
+
+def test_a_long_segment_of_a_newer_release_stops_restore_and_pruning(monkeypatch):
+    history = forked()
+    history.base(60)
+    del history.store.contents[names.segment_name(history.id, 36)]
+    with monkeypatch.context() as patch:
+        patch.setattr(documents, "FORMAT", documents.FORMAT + 1)
+        history.segment(36, 80)
+    files = dict(history.store.contents)
+    with pytest.raises(NewerFormatError):
+        history.catalog().choose()
+    with pytest.raises(NewerFormatError):
+        prune(history.archive, history.id, back_to(62))
+    assert history.store.contents == files
+
+
+@pytest.mark.parametrize("fault", ["header", "size", "deleted"])
+def test_a_branch_is_listed_restored_and_kept_however_far_after_a_lost_segment_it_continues(fault):
+    history = History()
+    history.base(5)
+    history.log(6, 35)
+    history.base(45)
+    history.log(46, 59, 1)
+    history.segment(60, 62)
+    history.log(63, 85, 1)
+    files, name = history.store.contents, history.segment(36, 60).name
+    history.segment(61, 100)
+    history.base(80)
+    if fault == "deleted":
+        del files[name]
+    else:
+        files[name] = b"x" if fault == "header" else files[name][:-3]
+    catalog = history.catalog()
+    catalog.check_sizes()
+    assert (ranges(catalog)[-1], newest(history)) == ((45, 100), 100)
+    assert Catalog(history.archive).choose_timeline().newest().index == 100
+    assert prune(history.archive, history.id, back_to(82))
+    assert newest(history) == 100
+
+
+def pruned(deletions):
+    history = History()
+    history.base(5)
+    history.log(6, 60, 1)
+    history.base(30)
+    prune_some(history, 35, deletions)
+    return history
+
+
+def test_a_late_segment_before_the_remains_of_interrupted_pruning_is_restored_and_kept():
+    history = pruned(12)
+    history.segment(10, 80)
+    assert newest(history) == 80
+    prune(history.archive, history.id, back_to(35))
+    assert newest(history) == 80
+
+
+def test_a_log_that_is_linked_to_such_a_segment_is_no_damage():
+    history = pruned(12)
+    history.segment(10, 60)
+    history.segment(61, 70)
+    survey = look(history.archive, Survey.of_new(history.timeline), lists=True)
+    assert Checks(history.archive, 100, 1 << 20, lambda: False).run(survey) is None
+    assert newest(history) == 70
+
+
+def test_a_late_base_before_the_oldest_one_hides_no_segment():
+    history = pruned(100)
+    history.base(9)
+    history.log(10, 19, 1)
+    history.segment(20, 80)
+    assert newest(history) == 80
+
+
+@pytest.mark.parametrize("is_resumed", [True, False])
+def test_a_hole_before_a_base_without_a_record_is_a_gap_only_if_the_log_was_resumed_there(is_resumed):
+    history = History()
+    history.base(5)
+    history.log(6, 35 if is_resumed else 45)
+    history.base(45)
+    history.log(46, 60)
+    history.store.contents.pop(names.segment_name(history.id, 36), None)
+    assert history.catalog().spans()[0].end_reason.startswith("a gap") == is_resumed
 
 
 def test_a_log_without_a_fork_is_not_read_through():
     history = History()
     history.base(5)
     history.log(6, 1000, 1)
+    history.base(300)
+    history.base(600)
+    prune(history.archive, history.id, back_to(301))
     history.store.counts.clear()
     assert history.catalog().choose().last_index == 1000
     assert history.store.counts["read"] < 20
@@ -205,8 +306,7 @@ def test_random_branches_and_interrupted_pruning_lose_no_entry(seed):
         if is_fork:
             end = max(end, upload(history, rng, firsts, index + 1, rng.randrange(60, 120)))
     for index in indexes:
-        stops = iter([False] * rng.randrange(30))
-        prune(Archive(history.store), history.id, back_to(index), lambda stops=stops: next(stops, True))
+        prune_some(history, index, rng.randrange(30))
         assert newest(history) == end
         moment = rng.randint(index, end)
         base, entries = read_moment(history.catalog(), time_ns=moment * SECOND)
