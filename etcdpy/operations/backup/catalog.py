@@ -24,6 +24,8 @@ from etcdpy.operations.backup.errors import (
     MissingError,
     NewerFormatError,
     NotRestorableError,
+    StoreError,
+    UnavailableError,
 )
 from etcdpy.operations.backup.format import Mark, Timeline
 from etcdpy.operations.backup.threads import ReadAhead
@@ -313,6 +315,12 @@ class TimelineCatalog:
         read = functools.partial(self._read_header, self.id)
         return list(overlaps.find_long(self.segments, self._base_indexes, read))
 
+    @functools.cached_property
+    def first_fork(self) -> int | None:
+        """The index of the first base at which the log may have forked."""
+        read = functools.partial(self._read_header, self.id)
+        return overlaps.first_fork(self.segments, self._base_indexes, read)
+
     def search_forks(self) -> None:
         """Make `long_segments` complete, which means reading every header if the log may have forked.
 
@@ -320,20 +328,8 @@ class TimelineCatalog:
         """
         if self._has_searched_forks:
             return
-        listed, found = self.segments[:], []
-        if overlaps.may_have_forked(
-            listed, self._base_indexes, functools.partial(self._read_header, self.id)
-        ):
-            with self._read_ahead(functools.partial(self.archive.read_header, self.id), listed) as ahead:
-                for first_index in listed:
-                    try:
-                        if overlaps.is_long(listed, header := ahead.get(first_index)):
-                            found.append(overlaps.LongSegment(header))
-                    except MissingError:
-                        pass  # it was pruned after the listing
-                    except (DamagedError, NewerFormatError) as error:
-                        self._exclude_segment(first_index, error)
-        self.long_segments, self._has_searched_forks = found, True
+        self.long_segments = [] if self.first_fork is None else list(self._read_long(self.first_fork))
+        self._has_searched_forks = True
 
     def segment_with(self, index: int) -> int:
         """Return the first index of the segment containing entry `index`, or `index` if none is listed."""
@@ -369,7 +365,7 @@ class TimelineCatalog:
             if base.gap is not None and base.gap.after_index <= last_index:
                 return base.gap.reason
         if later and later[0].gap is None and self._resumes_after(later[0], last_index):
-            return "the members resumed the log after a base"
+            return "the members resumed the log after a base; where they had stopped is not recorded"
         # A base is uploaded immediately, but the entries just before it may arrive up to an interval later.
         is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
         return "the log has not reached the next base" if is_ahead else None
@@ -550,6 +546,23 @@ class TimelineCatalog:
             for header in (one.header for one in reversed(self.long_segments)):
                 if header.first_index < nearest[0] <= header.last_index and self.size_of(header.first_index):
                     yield header
+
+    def _read_long(self, fork: int) -> Iterator[overlaps.LongSegment]:
+        listed = self.segments[:]
+        with self._read_ahead(functools.partial(self.archive.read_header, self.id), listed) as ahead:
+            for first_index in listed:
+                try:
+                    if overlaps.is_long(listed, header := ahead.get(first_index)):
+                        yield overlaps.LongSegment(header, fork)
+                except MissingError:
+                    pass  # it was pruned after the listing
+                except (DamagedError, NewerFormatError) as error:
+                    self._exclude_segment(first_index, error)
+                except UnavailableError:
+                    raise
+                except StoreError as error:
+                    # The file may be intact, so it stays listed, and a restore that needs it fails.
+                    self.problems.setdefault(names.segment_name(self.id, first_index), error)
 
     @property
     def _is_long(self) -> bool:

@@ -6,7 +6,7 @@ two of them end at the same entry.
 
 Members look at the archive often, so they only follow the branches from each base, with `find_long`. If that
 loses a branch, a member uploads its entries again. A restore has no second chance, so it reads every header
-of a log that `may_have_forked`.
+of a log that has a `first_fork`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
+from etcdpy.operations.backup.errors import (
+    BackupError,
+    DamagedError,
+    MissingError,
+    NewerFormatError,
+    UnavailableError,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -29,10 +35,10 @@ OVERLAPS_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class LongSegment:
-    """A segment that `is_long`. `fork` is the index of the base from which `find_long` has reached it."""
+    """A segment that `is_long`. It was found because of what the log looks like at the base `fork`."""
 
     header: SegmentHeader
-    fork: int = 0
+    fork: int
 
 
 def nearest(segments: Sequence[int], index: int) -> Sequence[int]:
@@ -46,22 +52,28 @@ def is_long(segments: Sequence[int], header: SegmentHeader) -> bool:
     return header.first_index < nearest(segments, header.last_index)[0]
 
 
-def may_have_forked(
+def first_fork(
     segments: Sequence[int], bases: Sequence[int], read: Callable[[int], SegmentHeader]
-) -> bool:
-    """Return whether the log is anything but one chain at a base. The arguments are those of `find_long`."""
-    if bases and bisect_right(segments, bases[0]) > 1:
-        return True  # pruning leaves only one segment here, unless others overlap it
+) -> int | None:
+    """Return the index of the first base at which the log is anything but one chain, so may have forked.
+
+    The arguments are those of `find_long`.
+    """
+    # Pruning leaves one segment at the oldest base, unless others overlap it.
+    if bases and segments and (bisect_right(segments, bases[0]) > 1 or segments[0] > bases[0] + 1):
+        return bases[0]
     for base in bases:
         # The entries that a slow member has uploaded again end before the segment that pruning has left.
         end = bisect_right(segments, base)
         for first, following in pairwise(segments[max(0, end - 2) : end + 1]):
             try:
                 if read(first).last_index + 1 != following:
-                    return True
-            except (DamagedError, NewerFormatError):
-                return True
-    return False
+                    return base
+            except UnavailableError:
+                raise
+            except BackupError:
+                return base
+    return None
 
 
 def find_long(

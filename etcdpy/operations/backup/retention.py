@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
-from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
+from etcdpy.operations.backup.errors import BackupError, NewerFormatError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -63,12 +62,15 @@ def prune(
         NewerFormatError: a newer release has written to the timeline. Nothing was deleted.
     """
     catalog = TimelineCatalog(archive, timeline_id)
+    # A segment that is uploaded after the catalog was made may reach beyond the base, so it is not deleted.
+    # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
+    segments = catalog.segments[:]
     needed = retention.first_needed(catalog.bases)
     base = None if needed is None else _first_kept(catalog, needed)
     if base is None:
         return 0
     deleted = 0
-    for name in _files_before(catalog, base, _first_kept_segment(catalog, base, should_stop)):
+    for name in _files_before(catalog, base, segments, _first_kept_segment(catalog, base, should_stop)):
         if not deleted:
             _check_replacement(catalog, base)
         if should_stop():
@@ -83,6 +85,8 @@ def _first_kept(catalog: TimelineCatalog, needed: BaseManifest) -> BaseManifest 
 
     Return None if that base is unreadable.
     """
+    if catalog.first_fork is not None and catalog.first_fork < needed.index:
+        catalog.search_forks()  # pruning is about to remove what may be the only sign of a fork
     for base in reversed(catalog.bases):
         hides_segment = any(one.fork < base.index <= one.header.last_index for one in catalog.long_segments)
         if base.index <= needed.index and not hides_segment:
@@ -109,28 +113,32 @@ def _first_kept_segment(catalog: TimelineCatalog, base: BaseManifest, should_sto
     for first_index in catalog.listed(0, base.index):
         if should_stop():
             break
-        with suppress(DamagedError):
+        try:
             header = catalog.archive.read_header(catalog.id, first_index)
-            first_kept = first_index
-            if header.last_index >= base.index:
-                break
-    return first_kept
+        except (UnavailableError, NewerFormatError):
+            raise
+        except BackupError:
+            continue  # an old file that cannot be read must not stop pruning for good
+        first_kept = first_index
+        if header.last_index >= base.index:
+            break
+    return min([first_kept, *(one.first_index for one in catalog.all_covering(base.index))])
 
 
-def _files_before(catalog: TimelineCatalog, base: BaseManifest, first_kept: int) -> Iterator[str]:
+def _files_before(
+    catalog: TimelineCatalog, base: BaseManifest, segments: Sequence[int], first_kept: int
+) -> Iterator[str]:
     """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
-    # A segment that is uploaded after the catalog was made may reach beyond the base, so it is not deleted.
-    # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
-    segments = catalog.listed(0, first_kept - 1)
     listed = sorted(store.files(bases))
     for pattern in (names.MANIFEST, names.BASE_FILE, names.TEMPORARY):
         for found in filter(None, map(pattern.fullmatch, listed)):
             if int(found[1]) < base.index:
                 yield f"{bases}/{found[0]}"
     for index in segments:
-        yield names.segment_name(catalog.id, index)
+        if index < first_kept:
+            yield names.segment_name(catalog.id, index)
     for found in list(filter(None, map(names.TEMPORARY.fullmatch, store.files(log)))):
         if int(found[1]) < first_kept:
             yield f"{log}/{found[0]}"

@@ -9,7 +9,7 @@ from etcdpy.operations.backup import documents, names
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.catalog import Catalog
-from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
+from etcdpy.operations.backup.errors import DamagedError, NewerFormatError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, ranges, read_moment
@@ -204,8 +204,9 @@ def test_a_long_segment_of_a_newer_release_stops_restore_and_pruning(monkeypatch
     assert history.store.contents == files
 
 
+@pytest.mark.parametrize("base", [55, 80])
 @pytest.mark.parametrize("fault", ["header", "size", "deleted"])
-def test_a_branch_is_listed_restored_and_kept_however_far_after_a_lost_segment_it_continues(fault):
+def test_a_branch_is_listed_restored_and_kept_however_far_after_a_lost_segment_it_continues(fault, base):
     history = History()
     history.base(5)
     history.log(6, 35)
@@ -215,7 +216,7 @@ def test_a_branch_is_listed_restored_and_kept_however_far_after_a_lost_segment_i
     history.log(63, 85, 1)
     files, name = history.store.contents, history.segment(36, 60).name
     history.segment(61, 100)
-    history.base(80)
+    history.base(base)
     if fault == "deleted":
         del files[name]
     else:
@@ -224,7 +225,7 @@ def test_a_branch_is_listed_restored_and_kept_however_far_after_a_lost_segment_i
     catalog.check_sizes()
     assert (ranges(catalog)[-1], newest(history)) == ((45, 100), 100)
     assert Catalog(history.archive).choose_timeline().newest().index == 100
-    assert prune(history.archive, history.id, back_to(82))
+    assert prune(history.archive, history.id, back_to(base + 2))
     assert newest(history) == 100
 
 
@@ -260,6 +261,34 @@ def test_a_late_base_before_the_oldest_one_hides_no_segment():
     history.log(10, 19, 1)
     history.segment(20, 80)
     assert newest(history) == 80
+
+
+def test_a_late_base_before_all_segments_hides_none():
+    history = pruned(12)
+    history.base(7)
+    history.segment(10, 80)
+    assert newest(history) == 80
+
+
+def test_an_old_segment_that_the_store_cannot_read_stops_neither_a_restore_nor_pruning(monkeypatch):
+    history = History()
+    history.base(5)
+    name = history.log(6, 205)[5].name
+    history.base(215, Gap(205, "compacted"))
+    history.log(216, 400)
+    history.base(355)
+    read = history.store.read
+
+    def failing_read(file, *arguments):
+        if file == name:
+            raise StoreError(f"cannot read {file}: Input/output error")
+        return read(file, *arguments)
+
+    monkeypatch.setattr(history.store, "read", failing_read)
+    catalog = history.catalog()
+    assert (catalog.choose().last_index, list(catalog.problems)) == (400, [name])
+    prune(history.archive, history.id, back_to(357))
+    assert (ranges(history.catalog()), name in history.store.contents) == ([(355, 400)], False)
 
 
 @pytest.mark.parametrize("is_resumed", [True, False])
