@@ -24,8 +24,6 @@ from etcdpy.operations.backup.errors import (
     MissingError,
     NewerFormatError,
     NotRestorableError,
-    StoreError,
-    UnavailableError,
 )
 from etcdpy.operations.backup.format import Mark, Timeline
 from etcdpy.operations.backup.threads import ReadAhead
@@ -316,19 +314,22 @@ class TimelineCatalog:
         return list(overlaps.find_long(self.segments, self._base_indexes, read))
 
     @functools.cached_property
-    def first_fork(self) -> int | None:
-        """The index of the first base at which the log may have forked."""
-        read = functools.partial(self._read_header, self.id)
-        return overlaps.first_fork(self.segments, self._base_indexes, read)
+    def forks(self) -> list[int]:
+        """The indexes of the bases at which the log may have forked."""
+        read, bases = functools.partial(self._read_header, self.id), self._base_indexes
+        return [
+            one for one in bases if overlaps.may_fork_at(one, self.segments, read, is_oldest=one == bases[0])
+        ]
 
     def search_forks(self) -> None:
         """Make `long_segments` complete, which means reading every header if the log may have forked.
 
-        An unreadable segment may then be the end of a branch, so it is added to `problems` however old it is.
+        A damaged segment may then be the end of a branch, so it is added to `problems` however old it is.
+        A StoreError ends the search, because the file may be intact.
         """
         if self._has_searched_forks:
             return
-        self.long_segments = [] if self.first_fork is None else list(self._read_long(self.first_fork))
+        self.long_segments = list(self._read_long(self.forks[-1])) if self.forks else []
         self._has_searched_forks = True
 
     def segment_with(self, index: int) -> int:
@@ -558,11 +559,6 @@ class TimelineCatalog:
                     pass  # it was pruned after the listing
                 except (DamagedError, NewerFormatError) as error:
                     self._exclude_segment(first_index, error)
-                except UnavailableError:
-                    raise
-                except StoreError as error:
-                    # The file may be intact, so it stays listed, and a restore that needs it fails.
-                    self.problems.setdefault(names.segment_name(self.id, first_index), error)
 
     @property
     def _is_long(self) -> bool:

@@ -6,7 +6,7 @@ two of them end at the same entry.
 
 Members look at the archive often, so they only follow the branches from each base, with `find_long`. If that
 loses a branch, a member uploads its entries again. A restore has no second chance, so it reads every header
-of a log that has a `first_fork`.
+if the log `may_fork_at` any base.
 """
 
 from __future__ import annotations
@@ -16,13 +16,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.backup.errors import (
-    BackupError,
-    DamagedError,
-    MissingError,
-    NewerFormatError,
-    UnavailableError,
-)
+from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -35,7 +29,7 @@ OVERLAPS_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class LongSegment:
-    """A segment that `is_long`. It was found because of what the log looks like at the base `fork`."""
+    """A segment that `is_long`. It can be found as long as the base at `fork` is kept."""
 
     header: SegmentHeader
     fork: int
@@ -52,28 +46,20 @@ def is_long(segments: Sequence[int], header: SegmentHeader) -> bool:
     return header.first_index < nearest(segments, header.last_index)[0]
 
 
-def first_fork(
-    segments: Sequence[int], bases: Sequence[int], read: Callable[[int], SegmentHeader]
-) -> int | None:
-    """Return the index of the first base at which the log is anything but one chain, so may have forked.
-
-    The arguments are those of `find_long`.
-    """
+def may_fork_at(
+    base: int, segments: Sequence[int], read: Callable[[int], SegmentHeader], *, is_oldest: bool
+) -> bool:
+    """Return whether the log is anything but one chain where it passes the base with this index."""
+    end = bisect_right(segments, base)
     # Pruning leaves one segment at the oldest base, unless others overlap it.
-    if bases and segments and (bisect_right(segments, bases[0]) > 1 or segments[0] > bases[0] + 1):
-        return bases[0]
-    for base in bases:
-        # The entries that a slow member has uploaded again end before the segment that pruning has left.
-        end = bisect_right(segments, base)
-        for first, following in pairwise(segments[max(0, end - 2) : end + 1]):
-            try:
-                if read(first).last_index + 1 != following:
-                    return base
-            except UnavailableError:
-                raise
-            except BackupError:
-                return base
-    return None
+    if is_oldest and segments and (end > 1 or segments[0] > base + 1):
+        return True
+    # The entries that a slow member has uploaded again end before the segment that pruning has left.
+    around = segments[max(0, end - 2) : end + 1]
+    try:
+        return any(read(first).last_index + 1 != following for first, following in pairwise(around))
+    except (DamagedError, NewerFormatError):
+        return True
 
 
 def find_long(

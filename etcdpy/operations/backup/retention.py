@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
-from etcdpy.operations.backup.errors import BackupError, NewerFormatError, UnavailableError
+from etcdpy.operations.backup.errors import NewerFormatError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -66,11 +66,11 @@ def prune(
     # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
     segments = catalog.segments[:]
     needed = retention.first_needed(catalog.bases)
-    base = None if needed is None else _first_kept(catalog, needed)
+    base = None if needed is None else _first_kept(catalog, needed, segments)
     if base is None:
         return 0
     deleted = 0
-    for name in _files_before(catalog, base, segments, _first_kept_segment(catalog, base, should_stop)):
+    for name in _files_before(catalog, base, segments):
         if not deleted:
             _check_replacement(catalog, base)
         if should_stop():
@@ -80,15 +80,20 @@ def prune(
     return deleted
 
 
-def _first_kept(catalog: TimelineCatalog, needed: BaseManifest) -> BaseManifest | None:
+def _first_kept(
+    catalog: TimelineCatalog, needed: BaseManifest, segments: Sequence[int]
+) -> BaseManifest | None:
     """Return `needed`, or an earlier base without which a long segment could no longer be found.
 
     Return None if that base is unreadable.
     """
-    if catalog.first_fork is not None and catalog.first_fork < needed.index:
-        catalog.search_forks()  # pruning is about to remove what may be the only sign of a fork
+    long_segments = catalog.long_segments
+    # Near a fork, any segment can have the only copy of later entries, and one base may be its only sign.
+    if any(_files_before(catalog, needed, segments)) and any(one <= needed.index for one in catalog.forks):
+        catalog.search_forks()
+        long_segments = [*long_segments, *catalog.long_segments]
     for base in reversed(catalog.bases):
-        hides_segment = any(one.fork < base.index <= one.header.last_index for one in catalog.long_segments)
+        hides_segment = any(one.fork < base.index <= one.header.last_index for one in long_segments)
         if base.index <= needed.index and not hides_segment:
             return base
     return None
@@ -102,32 +107,7 @@ def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
     catalog.archive.check_base(base)
 
 
-def _first_kept_segment(catalog: TimelineCatalog, base: BaseManifest, should_stop: Callable[[], bool]) -> int:
-    """Return the first index of the first segment that reaches a base, or else of the last one before it.
-
-    That segment holds the marks around the base. In an idle cluster it is also the end of the archived log,
-    which members compare with their own logs. Each earlier header is read, because where segments overlap,
-    any of them can have the only copy of later entries, or be the one that the next segment is linked to.
-    """
-    first_kept = 0
-    for first_index in catalog.listed(0, base.index):
-        if should_stop():
-            break
-        try:
-            header = catalog.archive.read_header(catalog.id, first_index)
-        except (UnavailableError, NewerFormatError):
-            raise
-        except BackupError:
-            continue  # an old file that cannot be read must not stop pruning for good
-        first_kept = first_index
-        if header.last_index >= base.index:
-            break
-    return min([first_kept, *(one.first_index for one in catalog.all_covering(base.index))])
-
-
-def _files_before(
-    catalog: TimelineCatalog, base: BaseManifest, segments: Sequence[int], first_kept: int
-) -> Iterator[str]:
+def _files_before(catalog: TimelineCatalog, base: BaseManifest, segments: Sequence[int]) -> Iterator[str]:
     """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
@@ -136,6 +116,12 @@ def _files_before(
         for found in filter(None, map(pattern.fullmatch, listed)):
             if int(found[1]) < base.index:
                 yield f"{bases}/{found[0]}"
+    # Also keep the last segment that begins at or before the base: it holds the marks around the base. In an
+    # idle cluster it is also the end of the archived log, which members compare with their own logs.
+    first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
+    # If segments overlap, an earlier one can have the only copy of some entries, or be the one that the
+    # next segment is linked to.
+    first_kept = min([first_kept, *(one.first_index for one in catalog.all_covering(base.index))])
     for index in segments:
         if index < first_kept:
             yield names.segment_name(catalog.id, index)

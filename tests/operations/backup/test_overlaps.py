@@ -270,25 +270,53 @@ def test_a_late_base_before_all_segments_hides_none():
     assert newest(history) == 80
 
 
-def test_an_old_segment_that_the_store_cannot_read_stops_neither_a_restore_nor_pruning(monkeypatch):
-    history = History()
-    history.base(5)
-    name = history.log(6, 205)[5].name
-    history.base(215, Gap(205, "compacted"))
-    history.log(216, 400)
-    history.base(355)
-    read = history.store.read
+def refuse_reads(history, first_index, monkeypatch):
+    read, name = history.store.read, names.segment_name(history.id, first_index)
 
-    def failing_read(file, *arguments):
+    def refusing_read(file, *arguments):
         if file == name:
-            raise StoreError(f"cannot read {file}: Input/output error")
+            raise StoreError(f"cannot read {file}: Permission denied")
         return read(file, *arguments)
 
-    monkeypatch.setattr(history.store, "read", failing_read)
-    catalog = history.catalog()
-    assert (catalog.choose().last_index, list(catalog.problems)) == (400, [name])
+    monkeypatch.setattr(history.store, "read", refusing_read)
+
+
+def test_an_old_segment_that_the_store_refuses_is_not_needed_without_a_fork(monkeypatch):
+    history = History()
+    history.base(5)
+    history.log(6, 400)
+    history.base(355)
+    refuse_reads(history, 56, monkeypatch)
+    assert newest(history) == 400
     prune(history.archive, history.id, back_to(357))
-    assert (ranges(history.catalog()), name in history.store.contents) == ([(355, 400)], False)
+    assert ranges(history.catalog()) == [(355, 400)]
+
+
+def test_a_long_segment_that_the_store_refuses_is_neither_passed_over_nor_pruned(monkeypatch):
+    history = pruned(12)
+    history.segment(10, 80)
+    history.base(50)
+    with monkeypatch.context() as patch:
+        refuse_reads(history, 10, patch)
+        with pytest.raises(StoreError, match="Permission denied"):
+            newest(history)
+        with pytest.raises(StoreError, match="Permission denied"):
+            prune(history.archive, history.id, back_to(52))
+    assert newest(history) == 80
+
+
+def test_an_old_gap_is_pruned_although_the_log_forks_later():
+    history = History()
+    history.base(5)
+    history.log(6, 25)
+    history.base(30, Gap(25, "compacted"))
+    history.log(31, 120)
+    history.base(90)
+    history.base(125, Gap(120, "compacted"))
+    history.log(126, 145, 1)
+    history.segment(121, 160)
+    prune(history.archive, history.id, back_to(92))
+    assert ranges(history.catalog()) == [(90, 160)]
 
 
 @pytest.mark.parametrize("is_resumed", [True, False])
