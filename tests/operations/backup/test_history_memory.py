@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import PATIENT, QUICK
+from tests.operations.backup.rolling_back import QUICK
 from tests.operations.backup.test_rollback_archive import wait_until_archived
 from tests.support.client import Client
 from tests.support.programs import clean_environment
@@ -29,6 +29,8 @@ SIZES = (125_000, 1_000_000)
 TXN_KEYS = 125
 # Keeping 40 bytes for each key would exceed this.
 GROWTH_BYTES_MAX = 32 << 20
+# One request can visit a million keys, which takes long on a busy machine.
+PATIENT = ("--dial-timeout=30s", "--command-timeout=300s")
 
 
 def run_measured(*arguments):
