@@ -305,6 +305,24 @@ def test_a_long_segment_that_the_store_refuses_is_neither_passed_over_nor_pruned
     assert newest(history) == 80
 
 
+@pytest.mark.parametrize("gap_base", [30, 90])
+def test_pruning_past_a_gap_deletes_nothing_until_it_has_read_every_header(gap_base, monkeypatch):
+    history = History()
+    history.base(5)
+    history.log(6, gap_base - 5)
+    history.base(gap_base, Gap(gap_base - 5, "compacted"))
+    segments = history.log(gap_base + 1, 300)
+    history.base(90)
+    files = dict(history.store.contents)
+    for first_index in (6, *(one.first_index for one in segments)):
+        with monkeypatch.context() as patch:
+            refuse_reads(history, first_index, patch)
+            with pytest.raises(StoreError):
+                prune(history.archive, history.id, back_to(92))
+        assert history.store.contents == files
+    assert prune(history.archive, history.id, back_to(92))
+
+
 def test_an_old_gap_is_pruned_although_the_log_forks_later():
     history = History()
     history.base(5)
