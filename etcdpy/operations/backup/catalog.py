@@ -12,7 +12,7 @@ from bisect import bisect_left, bisect_right
 from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.foundation.escaping import printable
@@ -24,6 +24,7 @@ from etcdpy.operations.backup.errors import (
     MissingError,
     NewerFormatError,
     NotRestorableError,
+    StoreError,
 )
 from etcdpy.operations.backup.format import Mark, Timeline
 from etcdpy.operations.backup.threads import ReadAhead
@@ -184,6 +185,7 @@ class TimelineCatalog:
         self._listed_index_max = max([0, *base_indexes[-1:], *self.segments[-1:]])
         self._holes: set[int] = set()  # indexes at which the log is known to be interrupted
         self._read_header = functools.lru_cache(CACHED_HEADERS_MAX)(archive.read_header)
+        self._read_sign = overlaps.SignReader(functools.partial(self._read_header, timeline_id))
         for index in base_indexes:
             try:
                 self.bases.append(archive.read_manifest(timeline_id, index))
@@ -311,25 +313,56 @@ class TimelineCatalog:
     def long_segments(self) -> list[overlaps.LongSegment]:
         """The segments in which many others begin. The search reads old files, so it adds no `problems`."""
         read = functools.partial(self._read_header, self.id)
-        return list(overlaps.find_long(self.segments, self._base_indexes, read))
+        try:
+            return list(overlaps.find_long(self.segments, self._base_indexes, read))
+        except StoreError:
+            if self.may_fork_up_to(self._listed_index_max):
+                raise
+            return []
 
     @functools.cached_property
     def forks(self) -> list[int]:
         """The indexes of the bases at which the log may have forked."""
-        read, bases = functools.partial(self._read_header, self.id), self._base_indexes
+        read, bases = self._read_sign, self._base_indexes
         return [
             one for one in bases if overlaps.may_fork_at(one, self.segments, read, is_oldest=one == bases[0])
         ]
 
-    def search_forks(self) -> None:
-        """Make `long_segments` complete, which means reading every header if the log may have forked.
+    def may_fork_up_to(self, index: int) -> bool:
+        """Return whether a base up to `index` shows a fork, or the store has withheld enough to hide one."""
+        if any(one <= index for one in self.forks):
+            return True
+        unread = list(self._read_sign.failures)  # a thread that reads ahead may still add one
+        return sum(one <= index for one in unread) > 1
 
-        A damaged segment may then be the end of a branch, so it is added to `problems` however old it is.
-        A StoreError ends the search, because the file may be intact.
-        """
+    def shows_fork(self, successive: array[int], should_stop: Callable[[], bool] = lambda: False) -> bool:
+        """Return whether the headers of these segments show a fork. Read no more once `should_stop`."""
+        with self._read_ahead(self._read_sign, successive) as ahead:
+            return overlaps.shows_fork(successive, lambda one: None if should_stop() else ahead.get(one))
+
+    def search_forks(self) -> None:
+        """Call `search_all` if there is a sign of a fork. Otherwise one problem names the unread headers."""
         if self._has_searched_forks:
             return
-        self.long_segments = list(self._read_long(self.forks[-1])) if self.forks else []
+        if self.forks or self.shows_fork(self.segments[-overlaps.TAIL_SEGMENTS :]):
+            self.search_all()
+            return
+        self.long_segments, self._has_searched_forks = [], True
+        if failures := list(self._read_sign.failures.items()):
+            first_index, problem = failures[0]
+            if len(failures) > 1:
+                problem += f" (the first of {len(failures)} unread segments)"
+            self.problems.setdefault(names.segment_name(self.id, first_index), StoreError(problem))
+
+    def search_all(self, should_stop: Callable[[], bool] = lambda: False) -> None:
+        """Read every header, to make `long_segments` complete. Read no more once `should_stop`.
+
+        A damaged segment may be the end of a branch, so it is added to `problems` however old it is.
+        A StoreError ends the search, because the file may be intact.
+        """
+        # If no base shows the fork, none has to be kept for it.
+        fork = max(self.forks or self._base_indexes, default=0)
+        self.long_segments = [overlaps.LongSegment(one, fork) for one in self._read_long(should_stop)]
         self._has_searched_forks = True
 
     def segment_with(self, index: int) -> int:
@@ -548,13 +581,13 @@ class TimelineCatalog:
                 if header.first_index < nearest[0] <= header.last_index and self.size_of(header.first_index):
                     yield header
 
-    def _read_long(self, fork: int) -> Iterator[overlaps.LongSegment]:
+    def _read_long(self, should_stop: Callable[[], bool]) -> Iterator[SegmentHeader]:
         listed = self.segments[:]
         with self._read_ahead(functools.partial(self.archive.read_header, self.id), listed) as ahead:
-            for first_index in listed:
+            for first_index in takewhile(lambda _: not should_stop(), listed):
                 try:
                     if overlaps.is_long(listed, header := ahead.get(first_index)):
-                        yield overlaps.LongSegment(header, fork)
+                        yield header
                 except MissingError:
                     pass  # it was pruned after the listing
                 except (DamagedError, NewerFormatError) as error:

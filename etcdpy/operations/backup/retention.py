@@ -55,7 +55,7 @@ def prune(
 
     The newest base from before the period is kept, with all later files. That base is read and verified
     first, because it replaces everything that is deleted. Pruning is safe to interrupt at any point, and two
-    members may prune concurrently.
+    members may prune concurrently. Once `should_stop` has returned True, it must keep doing so.
 
     Raises:
         DamagedError: that base is damaged. Nothing was deleted; a later base will take its place.
@@ -66,7 +66,9 @@ def prune(
     # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
     segments = catalog.segments[:]
     needed = retention.first_needed(catalog.bases)
-    base = None if needed is None else _first_kept(catalog, needed, segments)
+    if needed is None or not any(_files_before(catalog, needed, segments)):
+        return 0
+    base = _first_kept(catalog, needed, should_stop)
     if base is None:
         return 0
     deleted = 0
@@ -81,7 +83,7 @@ def prune(
 
 
 def _first_kept(
-    catalog: TimelineCatalog, needed: BaseManifest, segments: Sequence[int]
+    catalog: TimelineCatalog, needed: BaseManifest, should_stop: Callable[[], bool]
 ) -> BaseManifest | None:
     """Return `needed`, or an earlier base without which a long segment could no longer be found.
 
@@ -89,8 +91,9 @@ def _first_kept(
     """
     long_segments = catalog.long_segments
     # Near a fork, any segment can have the only copy of later entries, and one base may be its only sign.
-    if any(_files_before(catalog, needed, segments)) and any(one <= needed.index for one in catalog.forks):
-        catalog.search_forks()
+    outdated = catalog.listed(0, needed.index)
+    if catalog.shows_fork(outdated, should_stop) or catalog.may_fork_up_to(needed.index):
+        catalog.search_all(should_stop)
         long_segments = [*long_segments, *catalog.long_segments]
     for base in reversed(catalog.bases):
         hides_segment = any(one.fork < base.index <= one.header.last_index for one in long_segments)

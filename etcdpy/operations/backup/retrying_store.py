@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
-from etcdpy.operations.backup.errors import StoreError, UnavailableError
+from etcdpy.operations.backup.errors import UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -69,7 +69,8 @@ class RetryingStore:
                 now = time.monotonic()
                 deadline = now + self._retry_s if deadline is None else deadline
                 if now >= deadline:
-                    raise StoreError(f"{error}; gave up after {duration_text(self._retry_s)}") from error
+                    problem = f"{error}; gave up after {duration_text(self._retry_s)}"
+                    raise UnavailableError(problem) from error
                 self._notify(error, now)
                 time.sleep(min(pause_s, deadline - now))
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)

@@ -72,5 +72,12 @@ def read_moment(catalog, **moment):
     return choice.base.index, [entry for _, entries in batches for entry in entries]
 
 
+def newest(history):
+    """Read the newest state, check its entries, and return its index."""
+    base, entries = read_moment(history.catalog())
+    assert entries == history.entries(base + 1, base + len(entries))
+    return base + len(entries)
+
+
 def ranges(catalog):
     return [(span.first.revision, span.last.revision) for span in catalog.spans()]

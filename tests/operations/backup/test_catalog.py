@@ -13,6 +13,7 @@ from etcdpy.operations.backup.documents import encode_document
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.memory_store import MemoryStore
+from etcdpy.operations.backup.overlaps import TAIL_SEGMENTS
 from etcdpy.operations.backup.retention import Retention, prune
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
@@ -214,7 +215,7 @@ def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch):
     assert ranges(catalog) == [(1, count)]
     assert catalog.choose(revision=count // 3).revision == count // 3
     assert catalog.choose(time_ns=count // 2 * SECOND).revision == count // 2
-    assert history.store.counts["read"] < 160
+    assert history.store.counts["read"] < 160 + TAIL_SEGMENTS
 
 
 # ---- pruning

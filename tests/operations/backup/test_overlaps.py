@@ -5,14 +5,21 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.operations.backup import documents, names
+from etcdpy.operations.backup import documents, names, overlaps
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.catalog import Catalog
-from etcdpy.operations.backup.errors import DamagedError, NewerFormatError, StoreError
+from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
 from etcdpy.operations.backup.format import Gap, Mark
+from etcdpy.operations.backup.overlaps import TAIL_SEGMENTS
 from etcdpy.operations.backup.retention import prune
-from tests.operations.backup.archives import SECOND, History, back_to, ranges, read_moment
+from tests.operations.backup.archives import SECOND, History, back_to, newest, ranges, read_moment
+
+
+@pytest.fixture(autouse=True)
+def short_tail(monkeypatch):
+    """These logs are so short that the search of the tail would hide a failure of all other searches."""
+    monkeypatch.setattr(overlaps, "TAIL_SEGMENTS", 1)
 
 
 def forked(short_segments=20, marks=None, *, records_gap=True):
@@ -24,12 +31,6 @@ def forked(short_segments=20, marks=None, *, records_gap=True):
     history.log(46, 45 + short_segments, 1)
     history.segment(36, 80, marks)
     return history
-
-
-def newest(history):
-    base, entries = read_moment(history.catalog())
-    assert entries == history.entries(base + 1, base + len(entries))
-    return base + len(entries)
 
 
 def prune_some(history, second, deletions):
@@ -270,57 +271,59 @@ def test_a_late_base_before_all_segments_hides_none():
     assert newest(history) == 80
 
 
-def refuse_reads(history, first_index, monkeypatch):
-    read, name = history.store.read, names.segment_name(history.id, first_index)
-
-    def refusing_read(file, *arguments):
-        if file == name:
-            raise StoreError(f"cannot read {file}: Permission denied")
-        return read(file, *arguments)
-
-    monkeypatch.setattr(history.store, "read", refusing_read)
-
-
-def test_an_old_segment_that_the_store_refuses_is_not_needed_without_a_fork(monkeypatch):
-    history = History()
-    history.base(5)
-    history.log(6, 400)
-    history.base(355)
-    refuse_reads(history, 56, monkeypatch)
-    assert newest(history) == 400
-    prune(history.archive, history.id, back_to(357))
-    assert ranges(history.catalog()) == [(355, 400)]
-
-
-def test_a_long_segment_that_the_store_refuses_is_neither_passed_over_nor_pruned(monkeypatch):
+@pytest.mark.parametrize("base", [7, 8, 9, 10])
+def test_a_late_base_and_segment_before_the_remains_of_pruning_are_restored_and_kept(base):
     history = pruned(12)
+    history.base(base)
     history.segment(10, 80)
-    history.base(50)
-    with monkeypatch.context() as patch:
-        refuse_reads(history, 10, patch)
-        with pytest.raises(StoreError, match="Permission denied"):
-            newest(history)
-        with pytest.raises(StoreError, match="Permission denied"):
-            prune(history.archive, history.id, back_to(52))
+    prune(history.archive, history.id, back_to(35))
     assert newest(history) == 80
 
 
-@pytest.mark.parametrize("gap_base", [30, 90])
-def test_pruning_past_a_gap_deletes_nothing_until_it_has_read_every_header(gap_base, monkeypatch):
+def without_the_base_of_the_fork():
+    history = forked()
+    history.base(60)
+    del history.store.contents[names.manifest_name(history.id, 45)]
+    return history
+
+
+def test_a_long_segment_near_the_end_is_restored_although_no_base_shows_the_fork(monkeypatch):
+    monkeypatch.setattr(overlaps, "TAIL_SEGMENTS", TAIL_SEGMENTS)
+    assert newest(without_the_base_of_the_fork()) == 80
+
+
+def test_pruning_keeps_a_long_segment_although_no_base_shows_the_fork():
+    history = without_the_base_of_the_fork()
+    assert prune(history.archive, history.id, back_to(62))
+    assert newest(history) == 80
+
+
+def test_a_gap_that_is_filled_exactly_remains_the_sign_of_an_earlier_branch():
     history = History()
     history.base(5)
-    history.log(6, gap_base - 5)
-    history.base(gap_base, Gap(gap_base - 5, "compacted"))
-    segments = history.log(gap_base + 1, 300)
-    history.base(90)
-    files = dict(history.store.contents)
-    for first_index in (6, *(one.first_index for one in segments)):
-        with monkeypatch.context() as patch:
-            refuse_reads(history, first_index, patch)
-            with pytest.raises(StoreError):
-                prune(history.archive, history.id, back_to(92))
-        assert history.store.contents == files
-    assert prune(history.archive, history.id, back_to(92))
+    history.log(6, 35)
+    history.base(45, Gap(35, "compacted"))
+    history.log(46, 59, 1)
+    history.segment(60, 62)
+    history.log(63, 85, 1)
+    history.segment(61, 150)
+    history.base(55)
+    history.base(90, Gap(85, "compacted"))
+    history.log(91, 95)
+    assert prune(history.archive, history.id, back_to(57))
+    history.segment(86, 90)
+    assert newest(history) == 150
+
+
+def test_pruning_stops_reading_headers_when_the_member_stops():
+    history = History()
+    history.base(5)
+    history.base(30, Gap(5, "compacted"))
+    history.log(31, 500, 1)
+    history.base(250)
+    counts = history.store.counts
+    assert prune(history.archive, history.id, back_to(252), lambda: counts["read"] > 50) == 0
+    assert counts["read"] < 100
 
 
 def test_an_old_gap_is_pruned_although_the_log_forks_later():

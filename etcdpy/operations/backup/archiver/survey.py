@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
-from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError
+from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError, StoreError
 from etcdpy.operations.backup.format import Timeline, recorded_retention_s
 
 if TYPE_CHECKING:
@@ -188,15 +188,25 @@ def _list(archive: Archive, known: Survey) -> Survey:
     if last := max(archive.segment_indexes(timeline_id, max(after - 1, 0)), default=0):
         header = end.header if end.header and last == after else archive.read_header(timeline_id, last)
         if end.header is None:
-            # If segments overlap, the one that begins last may not end last. A member that has followed the
-            # log need not know: it uploads the same entries again.
-            longest = TimelineCatalog(archive, timeline_id).last_header()
-            header = longest if longest is not None and longest.last_index > header.last_index else header
+            header = _ending_last(archive, header)
         end = End.of_segment(header) if header.last_index > end.index else end
     base = _newest_base(archive, timeline_id, known.base)
     if base is not None and base.gap is not None and base.index > end.index:
         end = End.of_base(base)
     return Survey(known.timeline, _follow(archive, timeline_id, end) or end, base)
+
+
+def _ending_last(archive: Archive, header: SegmentHeader) -> SegmentHeader:
+    """Return `header`, whose segment begins last, or that of an overlapping segment that ends later.
+
+    A member that misses such a segment uploads its entries again. So an old file that the store refuses is no
+    reason to stop uploading, and a member that has followed the log need not search.
+    """
+    try:
+        longest = TimelineCatalog(archive, header.timeline).last_header()
+    except StoreError:
+        return header
+    return longest if longest is not None and longest.last_index > header.last_index else header
 
 
 def _newest_base(archive: Archive, timeline_id: str, known: BaseManifest | None) -> BaseManifest | None:
