@@ -316,7 +316,8 @@ class TimelineCatalog:
         try:
             return list(overlaps.find_long(self.segments, self._base_indexes, read))
         except StoreError:
-            if self.may_fork_up_to(self._listed_index_max):
+            # A resumed log shows in two headers, so one unread header does not hide it.
+            if self.forks or len(self._read_sign.failures) > 1:
                 raise
             return []
 
@@ -329,11 +330,10 @@ class TimelineCatalog:
         ]
 
     def may_fork_up_to(self, index: int) -> bool:
-        """Return whether a base up to `index` shows a fork, or the store has withheld enough to hide one."""
-        if any(one <= index for one in self.forks):
-            return True
-        unread = list(self._read_sign.failures)  # a thread that reads ahead may still add one
-        return sum(one <= index for one in unread) > 1
+        """Return whether a base up to `index` shows a fork, or a header up to it could not be examined."""
+        # The list is made at once, because a thread that reads ahead may still add a failure.
+        suspects = [*self.forks, *self._read_sign.failures]
+        return any(one <= index for one in suspects)
 
     def shows_fork(self, successive: array[int], should_stop: Callable[[], bool] = lambda: False) -> bool:
         """Return whether the headers of these segments show a fork. Read no more once `should_stop`."""
@@ -351,7 +351,7 @@ class TimelineCatalog:
         if failures := list(self._read_sign.failures.items()):
             first_index, problem = failures[0]
             if len(failures) > 1:
-                problem += f" (the first of {len(failures)} unread segments)"
+                problem += f" (the first of {len(failures)} unread segments, which may hide later writes)"
             self.problems.setdefault(names.segment_name(self.id, first_index), StoreError(problem))
 
     def search_all(self, should_stop: Callable[[], bool] = lambda: False) -> None:

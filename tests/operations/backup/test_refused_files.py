@@ -1,4 +1,4 @@
-"""An old file that the store cannot read stops no upload, and stops restores and pruning only at a fork."""
+"""An old file that the store cannot read stops no upload, and no restore of a log without a fork."""
 
 from collections import Counter
 from contextlib import suppress
@@ -72,6 +72,21 @@ def test_a_starting_member_finds_the_end_whichever_older_file_is_refused(has_gap
 
 
 @each_error
+@pytest.mark.parametrize("lists", [False, True])
+@pytest.mark.parametrize("is_known", [False, True])
+def test_a_running_member_follows_the_log_past_a_refused_segment(is_known, lists, kind):
+    history = long_log()
+    earlier = start_member(history)
+    name = history.segment(601, 605).name
+    known = start_member(history) if is_known else earlier
+    refuse(history, [name], kind)
+    with pytest.raises(StoreError, match=name):
+        look(history.archive, known, lists=lists)
+    history.log(606, 630)
+    assert look(history.archive, known, lists=lists).end.index == 630
+
+
+@each_error
 def test_a_member_checks_the_newest_files_although_an_old_segment_is_refused(kind):
     history = long_log()
     survey = start_member(history)
@@ -94,10 +109,11 @@ def forked(*, has_base=True):
 
 
 @each_error
-def test_a_member_reports_no_damage_because_a_long_segment_is_refused(kind):
+@pytest.mark.parametrize("refused", [(36,), (36, 46)], ids=str)
+def test_a_member_reports_no_damage_because_a_long_segment_is_refused(refused, kind):
     history, name = forked()
     survey = start_member(history)
-    refuse(history, [name], kind)
+    refuse(history, segment_names(history, *refused), kind)
     with pytest.raises(StoreError, match=name):
         Checks(history.archive, 100, 1 << 20, lambda: False).run(survey)
 
@@ -127,7 +143,9 @@ def test_many_refused_segments_make_one_warning():
     catalog = history.catalog()
     assert catalog.choose().last_index == 600
     warnings = [str(one) for one in catalog.problems.values()]
-    assert warnings == [f"cannot read {files[0]} (the first of 20 unread segments)"]
+    assert warnings == [
+        f"cannot read {files[0]} (the first of 20 unread segments, which may hide later writes)"
+    ]
 
 
 def test_a_restore_waits_for_only_a_few_old_segments_on_a_failing_disk():
@@ -141,12 +159,32 @@ def test_a_restore_waits_for_only_a_few_old_segments_on_a_failing_disk():
 
 @each_error
 @pytest.mark.parametrize("first_index", [6, 16, 26, 36, 56])
-def test_without_a_fork_a_refused_segment_is_pruned(first_index, kind):
+def test_pruning_deletes_no_segment_unread_and_resumes_when_it_is_removed(first_index, kind):
     history = long_log()
-    refuse(history, segment_names(history, first_index), kind)
+    [name] = files = segment_names(history, first_index)
+    refuse(history, files, kind)
+    with pytest.raises(StoreError, match=name):
+        prune(history.archive, history.id, back_to(357))
+    assert history.store.counts["delete"] == 0
+    del history.store.contents[name]
     assert prune(history.archive, history.id, back_to(357))
     catalog = history.catalog()
     assert (ranges(catalog), catalog.segments[0]) == ([(355, 600)], 346)
+
+
+def test_a_refused_segment_is_not_pruned_if_only_its_own_header_shows_that_it_is_long():
+    history = History()
+    history.base(5)
+    history.log(6, 65, 1)
+    history.base(12)
+    history.base(50)
+    assert prune(history.archive, history.id, back_to(14))
+    history.base(9)
+    refuse(history, [history.segment(10, 80).name])
+    with pytest.raises(StoreError):
+        prune(history.archive, history.id, back_to(52))
+    history.store.before = None
+    assert newest(history) == 80
 
 
 @each_error
@@ -160,15 +198,6 @@ def test_a_refused_long_segment_is_neither_passed_over_nor_pruned(has_base, kind
         prune(history.archive, history.id, back_to(62))
     history.store.before = None
     assert newest(history) == 90
-
-
-@pytest.mark.parametrize("has_base", [False, True])
-def test_nothing_is_pruned_if_the_store_refuses_both_signs_of_a_fork(has_base):
-    history, name = forked(has_base=has_base)
-    refuse(history, segment_names(history, 36, 46))
-    with pytest.raises(StoreError, match=name):
-        prune(history.archive, history.id, back_to(62))
-    assert history.store.counts["delete"] == 0
 
 
 @pytest.mark.parametrize("needed", [215, 355])

@@ -10,7 +10,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.database import Contents
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.comparison import Accounts, account_changes
-from etcdpy.operations.backup.errors import BackupError
+from etcdpy.operations.backup.errors import BackupError, StoreError
 from etcdpy.operations.backup.newest_accounts import newest_accounts
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
 from etcdpy.server.base.extension import Extension
@@ -115,7 +115,9 @@ def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
 def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     timeline, alarms, end = replay.timeline, replay.state.alarms, replay.timeline.newest()
     for one in catalog.timelines:
-        yield from (f"{error}; it was not used" for error in one.problems.values())
+        for error in one.problems.values():
+            # After a store error, a later read of the same file may have succeeded.
+            yield str(error) if isinstance(error, StoreError) else f"{error}; it was not used"
     yield from replay.time_warnings
     if replay.mark.is_approximate:
         yield "a member archived these entries while it caught up, so they predate their timestamps"

@@ -137,15 +137,26 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
     try:
         if archive.read_timeline(known.timeline.id) != known.timeline:
             return None
-        header = known.end.header
-        if header is not None and archive.find_header(known.timeline.id, header.first_index) != header:
-            # The last known segment was pruned, or the archive was replaced by an older copy.
-            found = _list(archive, Survey.of_new(known.timeline))
-            return found if found.end.reaches(known.end) or _begins_after(archive, known) else None
-        end = None if lists else _follow(archive, known.timeline.id, known.end)
-        return _list(archive, known) if end is None else replace(known, end=end)
+        try:
+            return _advance(archive, known, lists=lists)
+        except StoreError:
+            # A segment may stay unreadable. That must not hold a member back once the log has gone past it.
+            found = _list(archive, known)
+            if found.end.index <= known.end.index:
+                raise
+            return found
     except (DamagedError, NewerFormatError):
         return None
+
+
+def _advance(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
+    header = known.end.header
+    if header is not None and archive.find_header(known.timeline.id, header.first_index) != header:
+        # The last known segment was pruned, or the archive was replaced by an older copy.
+        found = _list(archive, Survey.of_new(known.timeline))
+        return found if found.end.reaches(known.end) or _begins_after(archive, known) else None
+    end = None if lists else _follow(archive, known.timeline.id, known.end)
+    return _list(archive, known) if end is None else replace(known, end=end)
 
 
 def _begins_after(archive: Archive, known: Survey) -> bool:
