@@ -54,6 +54,16 @@ def test_a_restore_gives_up_after_the_stated_time_or_when_it_is_refused(server, 
     assert not (tmp_path / "new").exists()
 
 
+def test_a_restore_does_not_call_a_segment_unused_because_its_first_read_failed(server):
+    first = min(name for name in server.files if "/log/" in name)
+    statuses = [403]
+    server.before = lambda name: statuses.pop() if name.endswith(first) and statuses else None
+    done = run_utl("backup", "restore", server.url, "--data-dir=new")
+    assert done.code == 0, done.errors
+    assert f"Warning: cannot read {first}" in done.output
+    assert "it was not used" not in done.output
+
+
 def test_a_server_that_is_down_is_worth_retrying():
     with pytest.raises(UnavailableError):
         open_store(f"s3://bucket?endpoint=http://127.0.0.1:{free_ports(1)[0]}&region=any").folders()
