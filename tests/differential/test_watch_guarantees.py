@@ -30,19 +30,40 @@ def event_count(stream: WatchStream, watch_id: int) -> int:
     return sum(len(response.events) for response in event_responses(stream, watch_id))
 
 
-def test_large_response_is_fragmented_only_on_request(either_client: Client) -> None:
-    start = either_client.revision() + 1
+def put_large_values(client: Client) -> None:
     operations = [
         pb.RequestOp(request_put=pb.PutRequest(key=b"large/%02d" % number, value=bytes(LARGE_VALUE_BYTES)))
         for number in range(LARGE_VALUES)
     ]
     for first in range(0, LARGE_VALUES, 10):
-        either_client.call(pb.TxnRequest(success=operations[first : first + 10]))
+        client.call(pb.TxnRequest(success=operations[first : first + 10]))
+
+
+def test_large_response_is_fragmented_only_on_request(either_client: Client) -> None:
+    put_large_values(either_client)
+    with closing(either_client.watch_stream()) as stream:
+        stream.create(key=b"large/", range_end=b"large0", prev_kv=True, watch_id=1, fragment=True)
+        stream.create(key=b"large/", range_end=b"large0", prev_kv=True, watch_id=2)
+        assert stream.wait(lambda: sum(response.created for response in stream.responses) == 2)
+        either_client.call(pb.DeleteRangeRequest(key=b"large/", range_end=b"large0"))
+        check_fragments(stream)
+
+
+@pytest.mark.parametrize("either_server", ["candidate"], indirect=True)
+def test_old_events_are_fragmented_only_on_request(either_client: Client) -> None:
+    """Not run on etcd, which does not split events that it finds before it has confirmed the watch."""
+    start = either_client.revision() + 1
+    put_large_values(either_client)
     with closing(either_client.watch_stream()) as stream:
         stream.create(key=b"large/", range_end=b"large0", start_revision=start, watch_id=1, fragment=True)
         stream.create(key=b"large/", range_end=b"large0", start_revision=start, watch_id=2)
-        assert stream.wait(lambda: event_count(stream, 1) == event_count(stream, 2) == LARGE_VALUES)
-        fragments, complete = event_responses(stream, 1), event_responses(stream, 2)
+        check_fragments(stream)
+
+
+def check_fragments(stream: WatchStream) -> None:
+    """Check that watch 1 gets the large values in fragments, and watch 2 gets the same events whole."""
+    assert stream.wait(lambda: event_count(stream, 1) == event_count(stream, 2) == LARGE_VALUES)
+    fragments, complete = event_responses(stream, 1), event_responses(stream, 2)
     assert len(fragments) > 1
     assert all(response.ByteSize() <= FRAGMENT_BYTES_MAX for response in fragments)
     assert [response.fragment for response in fragments] == [True] * (len(fragments) - 1) + [False]
