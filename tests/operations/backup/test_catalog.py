@@ -204,7 +204,9 @@ def test_an_empty_place_and_a_url_that_is_too_long_are_named(tmp_path):
 
 
 @pytest.mark.sized
-def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch):
+@pytest.mark.parametrize(("tail", "reads_max"), [(1, 160), (TAIL_SEGMENTS, 160 + TAIL_SEGMENTS)])
+def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch, tail, reads_max):
+    monkeypatch.setattr("etcdpy.operations.backup.overlaps.TAIL_SEGMENTS", tail)
     monkeypatch.setattr(catalog_module, "CHECKED_LOCAL_MAX", 0)
     count, history = sized(1_000, 120_000), History()
     for index in range(1, count, count // 7 + 1):
@@ -215,7 +217,7 @@ def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch):
     assert ranges(catalog) == [(1, count)]
     assert catalog.choose(revision=count // 3).revision == count // 3
     assert catalog.choose(time_ns=count // 2 * SECOND).revision == count // 2
-    assert history.store.counts["read"] < 160 + TAIL_SEGMENTS
+    assert history.store.counts["read"] < reads_max
 
 
 # ---- pruning

@@ -172,6 +172,23 @@ def test_pruning_deletes_no_segment_unread_and_resumes_when_it_is_removed(first_
     assert (ranges(catalog), catalog.segments[0]) == ([(355, 600)], 346)
 
 
+def test_a_refused_segment_before_the_remains_of_pruning_is_neither_passed_over_nor_pruned():
+    history = History()
+    history.base(5)
+    history.log(6, 60, 1)
+    history.base(30)
+    prune(history.archive, history.id, back_to(35), lambda: history.store.counts["delete"] >= 12)
+    name = history.segment(10, 80).name
+    history.base(50)
+    refuse(history, [name])
+    with pytest.raises(StoreError, match=name):
+        newest(history)
+    with pytest.raises(StoreError, match=name):
+        prune(history.archive, history.id, back_to(52))
+    history.store.before = None
+    assert newest(history) == 80
+
+
 def test_a_refused_segment_is_not_pruned_if_only_its_own_header_shows_that_it_is_long():
     history = History()
     history.base(5)
