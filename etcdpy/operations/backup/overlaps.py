@@ -46,7 +46,9 @@ class LongSegment:
 
 
 class SignReader:
-    """Reads headers to look for signs of a fork. These files are mostly old, so store errors are not raised.
+    """Reads segment headers, and records store errors instead of raising them.
+
+    The look for overlapping segments reads old files, and one bad file must not stop a restore.
 
     Attributes:
         failures: why each header was not read, by first index.
