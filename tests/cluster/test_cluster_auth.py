@@ -23,7 +23,7 @@ from tests.state.auth.conftest import (
     make_user,
 )
 from tests.support.client import Client, Refusal
-from tests.support.inprocess import Servers, cluster, isolate, leader_of, run
+from tests.support.inprocess import Servers, cluster, isolate, leader_of, outrun, run
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 from tests.support.waiting import eventually, wait_until
@@ -139,6 +139,7 @@ def test_lagging_member_receives_users_with_the_snapshot(tmp_path: Path) -> None
             isolate(servers, lagging)
             with clients_of([leader, lagging]) as (root, other):
                 token = await asyncio.to_thread(fill, root)
+                await outrun(leader, lagging)
                 isolate(servers, lagging, heal=True)
                 await wait_until(lambda: lagging.member.applied_index >= leader.member.applied_index)
                 assert lagging.member.node.snapshot.index > 0

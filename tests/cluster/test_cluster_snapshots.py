@@ -13,7 +13,7 @@ from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Message, MessageType, Snapshot
 from etcdpy.storage.backend import BackendClosed
 from tests.support.client import Client, WatchStream
-from tests.support.inprocess import cluster, isolate, leader_of, put, run
+from tests.support.inprocess import DEADLINE_S, cluster, isolate, leader_of, outrun, put, run
 from tests.support.quorum import MixedCluster, local_revision
 from tests.support.waiting import eventually, wait_until
 
@@ -46,7 +46,7 @@ def test_lagging_member_receives_a_snapshot_and_its_watches_miss_no_event(
             for number in range(300):
                 await put(leader, b"key-%d" % (number % 7), b"%d" % number)
             behind = lagging.member.applied_index
-            assert leader.member.node.first_index > behind + 1
+            await outrun(leader, lagging)
             isolate(servers, lagging, heal=True)
             await wait_until(lambda: lagging.member.applied_index >= leader.member.applied_index)
             assert lagging.member.node.snapshot.index > behind
@@ -83,12 +83,13 @@ def test_snapshot_that_arrives_during_a_flush_leaves_no_task_unfinished(tmp_path
                 return install(snapshot)
 
             raft_loop._install_snapshot = install_during_flush
-            backend._committer.submit(disk_continues.wait, lambda error: None)
+            backend._committer.submit(lambda: disk_continues.wait(DEADLINE_S), lambda error: None)
             for number in range(400):
                 if number == 150:
                     await wait_until(lambda: member.applied_index >= leader.member.applied_index)
                     isolate(servers, lagging)
                 await put(leader, b"key", b"%d" % number)
+            await outrun(leader, lagging)
             isolate(servers, lagging, heal=True)
             await wait_until(lambda: len(results) == 2)
             assert [type(error) for error in results] == [BackendClosed, BackendClosed]
@@ -111,6 +112,7 @@ def test_entry_is_committed_after_each_snapshot(tmp_path: Path) -> None:
             isolate(servers, lagging)
             for number in range(300):
                 await put(leader, b"k", b"%d" % number)
+            await outrun(leader, lagging)
             last_index = leader.member.applied_index
             isolate(servers, lagging, heal=True)
             await wait_until(lambda: lagging.member.applied_index > last_index)
@@ -158,6 +160,7 @@ def test_endless_uploads_do_not_prevent_a_snapshot(tmp_path: Path) -> None:
             isolate(servers, lagging)
             for number in range(300):
                 await put(leader, b"key-%d" % (number % 7), b"%d" % number)
+            await outrun(leader, lagging)
             isolate(servers, lagging, heal=True)
             await wait_until(lambda: lagging.member.applied_index >= leader.member.applied_index)
             assert lagging.member.node.snapshot.index > 100

@@ -162,7 +162,10 @@ class SupervisedCluster(MixedCluster):
         return value
 
     def fill(self) -> None:
-        """Write to every table but `alarm`."""
+        """Write to every table but `alarm`, and wait for a Raft snapshot on each member.
+
+        Until then, a member would rebuild a lost database from its own log.
+        """
         added = self.call(
             pb.MemberAddRequest(peerURLs=[f"http://127.0.0.1:{free_ports(1)[0]}"], isLearner=True)
         )
@@ -177,6 +180,7 @@ class SupervisedCluster(MixedCluster):
             self.attempt(pb.AuthUserGrantRoleRequest(user=name, role=name))
         self.write(_puts(STEADY, Random(0)))
         self.churn(Random(0))
+        self.wait(lambda: all("saved snapshot" in one.log_path.read_text() for one in self.running()))
 
     def churn(self, rng: Random) -> int:
         """Change keys, leases, users and v2 keys, and return the last revision."""

@@ -29,6 +29,7 @@ from etcdpy.testing.cluster import MemberFailed
 from tests.commands.utl.salvaging import serve
 from tests.support.client import Client
 from tests.support.server import Server
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -39,7 +40,7 @@ PAGE_BYTES = 4096
 
 
 def run_member(directory: Path, puts: int, token: str = "etcd-cluster", snapshot_count: int = 10_000) -> None:
-    """Start a member, write `puts` keys, and stop it."""
+    """Start a member, write `puts` keys, wait for a Raft snapshot if one is due, and stop it."""
 
     async def run() -> None:
         config = Config.for_test(directory)
@@ -52,6 +53,8 @@ def run_member(directory: Path, puts: int, token: str = "etcd-cluster", snapshot
                 done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
                 server.member.propose("put", request.SerializeToString(), done.set_result)
                 await asyncio.wait_for(done, 10)
+            if puts > snapshot_count:
+                await wait_until(lambda: list(layout(config).snap_dir.glob("*.snap")))
         finally:
             await server.stop()
 
@@ -153,6 +156,7 @@ def test_database_and_log_of_different_times_are_refused_as_by_etcd(
         with server, Client(server.endpoint) as client:
             for _ in range(30):
                 client.put(b"key", b"2")
+            eventually(lambda server=server: "saved snapshot" in server.log)
             server.stop()
         late = member.rename(server.directory / "late")
         behind = [

@@ -102,6 +102,15 @@ async def put(server: embed.Server, key: bytes, value: bytes) -> Result:
     return await future
 
 
+async def outrun(leader: embed.Server, isolated: embed.Server) -> None:
+    """Write until the isolated member needs a snapshot.
+
+    No number of writes is sure to be enough, because the leader drops entries only after a background flush.
+    """
+    while leader.member.node.first_index <= isolated.member.node.saved_index + 1:
+        await put(leader, b"filler", b"")
+
+
 async def read(server: embed.Server, key: bytes) -> bytes | Exception:
     """Return the value by a linearizable read, or the error of the read."""
     future: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()

@@ -19,7 +19,7 @@ from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.volume import Volume
-from tests.support.inprocess import cluster, isolate, leader_of, put, run
+from tests.support.inprocess import cluster, isolate, leader_of, outrun, put, run
 from tests.support.waiting import wait_until
 
 HEAD = Snapshot(7, 1, ConfState([1]), b"")
@@ -173,6 +173,7 @@ def test_a_member_without_room_refuses_snapshots_until_there_is_some(tmp_path, m
             isolate(servers, lagging)
             for number in range(40):
                 await put(leader, b"key", b"%d" % number)
+            await outrun(leader, lagging)
             monkeypatch.setattr(incoming, "volume_of", lambda path: volume)
             isolate(servers, lagging, heal=True)
             transfers = lagging.peers.transport.metrics.peer(leader.member.member_id).received_snapshots
