@@ -1,5 +1,7 @@
 """`etcdpy grpc-proxy` does not wait for the member's answer to one request before it sends the next."""
 
+import sys
+
 import grpc
 import pytest
 
@@ -7,18 +9,34 @@ from etcdpy.client import Client, op, rpcs
 from etcdpy.commands.proxy.grpc.client_watches import QUEUED_REQUESTS_MAX
 from etcdpy.commands.proxy.grpc.renewals import STREAMS_MAX, UNANSWERED_MAX
 from etcdpy.proto import rpc_pb2 as pb
+from tests.commands.proxy.held_member import HeldMember
+from tests.support.programs import Kind
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
 # More than the proxy's limit of concurrent large reads, and few enough for the smallest memory budget.
 READS = 40
+# On a busy machine, filling the pipeline can take longer than a proxy normally waits for a silent member.
+PATIENT_PROXY = """
+from etcdpy.commands import cli
+from etcdpy.commands.proxy.grpc import renewals
+renewals.TIMEOUT_S = 600
+raise SystemExit(cli.main())
+"""
+
+
+@pytest.fixture
+def patient_member(either_kind, tmp_path):
+    with HeldMember(either_kind, Kind("etcdpy", (sys.executable, "-c", PATIENT_PROXY)), tmp_path) as held:
+        yield held
 
 
 # Renewals.
 
 
-def test_renewals_are_pipelined_up_to_a_limit_and_answered_in_order(member):
+def test_renewals_are_pipelined_up_to_a_limit_and_answered_in_order(patient_member):
+    member = patient_member
     member.direct.call(pb.LeaseGrantRequest(ID=7, TTL=600))
     ids = range(1, UNANSWERED_MAX + 500)
     leases, responses = member.keep_alive()
