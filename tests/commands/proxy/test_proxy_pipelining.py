@@ -27,8 +27,10 @@ raise SystemExit(cli.main())
 
 
 @pytest.fixture
-def patient_member(either_kind, tmp_path):
-    with HeldMember(either_kind, Kind("etcdpy", (sys.executable, "-c", PATIENT_PROXY)), tmp_path) as held:
+def patient_member(either_kind, candidate, tmp_path):
+    if candidate.name == "etcdpy":  # another program keeps its timeout
+        candidate = Kind("etcdpy", (sys.executable, "-c", PATIENT_PROXY))
+    with HeldMember(either_kind, candidate, tmp_path) as held:
         yield held
 
 
