@@ -47,6 +47,7 @@ def test_lagging_member_receives_a_snapshot_and_its_watches_miss_no_event(
                 await put(leader, b"key-%d" % (number % 7), b"%d" % number)
             behind = lagging.member.applied_index
             await outrun(leader, lagging)
+            assert leader.member.node.first_index > behind + 1
             isolate(servers, lagging, heal=True)
             await wait_until(lambda: lagging.member.applied_index >= leader.member.applied_index)
             assert lagging.member.node.snapshot.index > behind
