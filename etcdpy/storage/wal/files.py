@@ -8,13 +8,12 @@ disk should model exactly these losses.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
-import struct
 import sys
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.foundation.fsync import sync_data, sync_path
+from etcdpy.storage.locks import try_range_lock
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -60,13 +59,6 @@ class Files(Protocol):
     def sync_directory(self, path: Path) -> None: ...
 
 
-# Use open file description locks, as etcd does, so that etcd and etcdpy cannot use the same files at once.
-# etcd would not see an flock() lock.
-_LOCK_COMMAND: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)
-_WHOLE_FILE: Final = struct.pack("hhqqi0q", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
-_HELD_BY_ANOTHER: Final = (errno.EAGAIN, errno.EACCES)
-
-
 class RealFiles:
     """The real file system. `unsafe_no_fsync` disables all fsyncs, like etcd's flag of that name."""
 
@@ -80,16 +72,7 @@ class RealFiles:
         os.close(descriptor)
 
     def lock(self, descriptor: int) -> bool:
-        try:
-            if _LOCK_COMMAND is None:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            else:
-                fcntl.fcntl(descriptor, _LOCK_COMMAND, _WHOLE_FILE)
-        except OSError as error:
-            if error.errno in _HELD_BY_ANOTHER:
-                return False
-            raise
-        return True
+        return try_range_lock(descriptor)
 
     def pwrite(self, descriptor: int, data: bytes | memoryview, offset: int) -> int:
         return os.pwrite(descriptor, data, offset)

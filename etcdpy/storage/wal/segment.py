@@ -12,6 +12,7 @@ import re
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.storage.locks import lock_error
 from etcdpy.storage.wal.errors import LockedDirectory, MissingSegment
 from etcdpy.storage.wal.files import write_all
 
@@ -69,9 +70,9 @@ def open_locked(files: Files, path: Path, *, create: bool = False) -> int:
     descriptor = files.open(path, create=create)
     try:
         locked = files.lock(descriptor)
-    except OSError:
+    except OSError as error:
         files.close(descriptor)
-        raise
+        raise lock_error(path, error) from error
     if not locked:
         files.close(descriptor)
         raise LockedDirectory(path)
