@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import errno
 import ipaddress
+import os
 import socket
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
     from etcdpy.config.settings import Config
     from etcdpy.state.cluster.urls import Url
@@ -32,35 +34,55 @@ async def bind_url(
         *config.listen_metrics_urls,
         *config.listen_peer_urls,
     )
-    # If `0.0.0.0:2379` is listed with `[::]:2379` or `[::1]:2379`, each URL binds only its own address
-    # family.
-    is_shared = url.port != 0 and any(one.port == url.port and one.host != url.host for one in listened)
+    neighbors = {one.host for one in listened if url.port and one.port == url.port and not one.is_unix}
     reuse_port = config.socket_reuse_port or None
-    return await bind(factory, url.host, url.port, is_dual=not is_shared, reuse_port=reuse_port, **options)
+    return await bind(factory, url.host, url.port, neighbors - {url.host}, reuse_port=reuse_port, **options)
 
 
 async def bind(
-    factory: Callable[[], asyncio.Protocol], host: str, port: int, *, is_dual: bool = True, **options: Any
+    factory: Callable[[], asyncio.Protocol],
+    host: str,
+    port: int,
+    neighbors: Collection[str] = (),
+    **options: Any,
 ) -> asyncio.Server:
     """Bind a TCP address, without accepting connections yet. Raises OSError.
 
+    `0.0.0.0` and `::` each mean all IPv4 and IPv6 addresses, as in Go. Each family gets its own socket, so
+    that IPv4 addresses do not appear as `::ffff:a.b.c.d` in checks and logs.
+
     Args:
-        is_dual: `0.0.0.0` and `::` each mean all IPv4 and IPv6 addresses, as in Go. Each family gets its own
-            socket, so that IPv4 addresses do not appear as `::ffff:a.b.c.d` in checks and logs.
+        neighbors: the other hosts that are bound with this port. A wildcard then binds only its own family,
+            and a name leaves its further addresses to them.
         options: passed to `create_server`.
     """
-    if is_dual and is_wildcard(host):
+    if is_wildcard(host) and not neighbors:
         hosts = [one for one, family in WILDCARDS.items() if is_local(family, (one, 0))]
         if port == 0 and socket.has_dualstack_ipv6():
             port = _free_port()
     else:
         hosts = await existing_addresses(host)
-    server = await asyncio.get_running_loop().create_server(
-        factory, hosts, port, start_serving=False, **options
-    )
+        for neighbor in neighbors if len(hosts) > 1 else ():
+            taken = await existing_addresses(neighbor)
+            hosts[1:] = [one for one in hosts[1:] if one not in taken]
+    with naming_address(f"tcp {join_host_port(host, port)}"):
+        server = await asyncio.get_running_loop().create_server(
+            factory, hosts, port, start_serving=False, **options
+        )
     for listening in server.sockets:
         enable_keepalive(listening)  # accepted sockets inherit it
     return server
+
+
+@contextmanager
+def naming_address(address: str) -> Iterator[None]:
+    """Give an OSError the text that Go has: `listen tcp HOST:PORT: bind: REASON`."""
+    try:
+        yield
+    except OSError as error:
+        reason = os.strerror(error.errno).lower() if error.errno and error.errno > 0 else error
+        text = f"listen {address}: bind: {reason}"
+        raise OSError(error.errno, text) if error.errno else OSError(text) from error
 
 
 def join_host_port(host: str, port: int) -> str:
@@ -93,7 +115,7 @@ async def existing_addresses(host: str) -> list[str]:
     """Return the addresses of `host` that are local to this machine, or `[host]` if there are none.
 
     In many containers `localhost` also resolves to ::1, which is not configured there, so binding all
-    resolved addresses would fail.
+    resolved addresses would fail. IPv4 comes first, so the first address is the one that Go would bind.
 
     Raises:
         OSError: the name does not resolve.
@@ -106,7 +128,19 @@ async def existing_addresses(host: str) -> list[str]:
         raise OSError(f"lookup {host}: {error.strerror}") from error
     if len(found) == 1:
         return [host]
-    return [str(address[0]) for family, _, _, _, address in found if is_local(family, address)] or [host]
+    usable = [
+        str(address[0])
+        for family, _, _, _, address in sorted(found, key=lambda one: one[0] != socket.AF_INET)
+        if is_local(family, address) and _is_plain(str(address[0]))
+    ]
+    # `/etc/hosts` may give an address on several lines.
+    return list(dict.fromkeys(usable)) or [host]
+
+
+def _is_plain(address: str) -> bool:
+    """Return whether an address can be bound as it is written. `fe80::1` and `::ffff:127.0.0.1` cannot."""
+    parsed = ipaddress.ip_address(address)
+    return isinstance(parsed, ipaddress.IPv4Address) or not (parsed.is_link_local or parsed.ipv4_mapped)
 
 
 def is_local(family: int, address: tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]) -> bool:
@@ -128,7 +162,12 @@ async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
     for listener in listeners:
         for bound in listener.sockets:
             # If listen() fails, uvloop silently drops the socket, so call listen() here first.
-            with socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate:
+            name = bound.getsockname()
+            address = f"tcp {join_host_port(*name[:2])}" if isinstance(name, tuple) else f"unix {name}"
+            with (
+                naming_address(address),
+                socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate,
+            ):
                 duplicate.listen()
         await listener.start_serving()
 

@@ -167,7 +167,7 @@ async def test_silent_connection_at_a_shared_address_is_closed(tmp_path: Path, s
 @on_both_loops
 async def test_two_names_of_one_address_are_refused(tmp_path: Path, server: Identity) -> None:
     (port,) = free_ports(1)
-    with pytest.raises(OSError, match="Address already in use"):
+    with pytest.raises(OSError, match=f":{port}: bind: address already in use"):
         async with client_port(
             tmp_path, f"http://127.0.0.1:{port}", f"https://localhost:{port}", **tls_settings(server)
         ):
