@@ -12,6 +12,8 @@ from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Protocol
 
+import pytest
+
 from etcdpy import embed
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.commands.utl import database as utl_database
@@ -32,7 +34,8 @@ from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.state.auth.tokens import NoTokens
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage import wal
-from etcdpy.storage.backend import Bucket, defragment
+from etcdpy.storage.backend import Backend, Bucket, defragment, deletion
+from etcdpy.storage.backend.replacement import finish_replacement
 from etcdpy.storage.backend.tally import EMPTY_BYTES, record_bytes
 from tests.support.waiting import wait_until
 
@@ -54,6 +57,7 @@ def set_small_limits() -> None:
     for function in (wal.Log.open, wal.Log.create):
         function.__func__.__kwdefaults__["segment_bytes"] = SEGMENT_BYTES  # type: ignore[union-attr]
     vars(defragment)["STEP_ROWS"] = 16
+    vars(deletion)["LARGE_BYTES"] = 1
     for module in (receiving, utl_database):  # so that an import sorts in files, and merges them
         vars(module)["import_records"] = partial(import_records, run_rows=4, runs_max=3)
 
@@ -269,6 +273,49 @@ class WholeLife(Scenario):
         assert not left, left
 
 
+class LifeOnVolumes(WholeLife):
+    """The log's directory exists before the first start, as a mount point does."""
+
+    def begin(self, directory: Path) -> None:
+        (directory / "member" / "wal" / "lost+found").mkdir(parents=True)
+
+
+class Replacement(Scenario):
+    """A defragmentation of a database that has no log to rebuild it from."""
+
+    def __init__(self, place: Path) -> None:
+        self._backend: Any = None
+
+    def _open(self, directory: Path) -> Backend:
+        config = configuration(directory)
+        where = bootstrap.layout(config)
+        bootstrap.lock_data_directory(where)
+        no_thread: Any = None
+        return DatabaseFiles(config, where.backend, no_thread, Logger.silent()).open()
+
+    def begin(self, directory: Path) -> None:
+        self._backend = self._open(directory)
+        self._backend.put(Bucket.LEASE, b"before", b"kept")
+        self._backend.set_consistent(1, 1)
+        self._backend.flush_sync()
+
+    def run(self, directory: Path, acknowledge: Callable[[int], None]) -> None:
+        errors: list[object] = []
+        with self._backend.view() as old:
+            self._backend.defragment(errors.append)
+            assert errors == [None]
+            self._backend.set_consistent(2, 1)
+            self._backend.flush_sync()
+            acknowledge(2)
+            assert old.get(Bucket.LEASE, b"before") == b"kept"
+
+    def check(self, directory: Path, acknowledged: int) -> None:
+        backend = self._open(directory)
+        assert backend.get(Bucket.LEASE, b"before") == b"kept"
+        assert backend.consistent_index >= acknowledged
+        assert sorted(path.name for path in backend.path.parent.glob("db*")) == ["db", "db-lock"]
+
+
 class SelfMaintenance(Scenario):
     """A member raises the alarm for its quota, compacts, defragments and clears the alarm by itself."""
 
@@ -374,6 +421,25 @@ class RepeatedRestore(Restore):
         super().check(directory, acknowledged)
 
 
+class RestoreOnVolumes(Restore):
+    """A restore beside a mount point at `member/wal`. No member may start on a part of the data."""
+
+    def begin(self, directory: Path) -> None:
+        (directory / "member" / "wal" / "lost+found").mkdir(parents=True)
+
+    def check(self, directory: Path, acknowledged: int) -> None:
+        where = bootstrap.layout(configuration(directory))
+        if not where.backend.exists():
+            assert not acknowledged, "restored, and nothing is there"
+            if any(path.is_file() for path in directory.rglob("*")):
+                with pytest.raises(bootstrap.DataDirectoryError, match="has not finished"):
+                    bootstrap.check_is_usable(where)
+            if wal.exists(where.wal_dir):  # a restore never removes a log
+                shutil.rmtree(directory)
+            self._restore(directory)
+        assert asyncio.run(restart_and_read(directory)) == self._seen
+
+
 class Conversion(Scenario):
     """`etcdpyutl export`, `defrag` of the bbolt file, `import` and `defrag`. Each can be repeated."""
 
@@ -398,6 +464,7 @@ class Conversion(Scenario):
             source = target
 
     def check(self, directory: Path, acknowledged: int) -> None:
+        finish_replacement(directory / "etcdpy/member/snap/db")  # as the error of the tools says
         self.run(directory, lambda _: None)
         assert asyncio.run(restart_and_read(directory / "etcdpy")) == self._seen
 
@@ -479,6 +546,9 @@ class InstallWithLittleRoom(Install):
 
 SCENARIOS: dict[str, Callable[[Path], Scenario]] = {
     "member": WholeLife,
+    "member_on_volumes": LifeOnVolumes,
+    "replacement": Replacement,
+    "restore_on_volumes": RestoreOnVolumes,
     "maintenance": SelfMaintenance,
     "restore": Restore,
     "repeated_restore": RepeatedRestore,

@@ -86,10 +86,7 @@ ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t at) {
 ON_FILE(fdatasync, (int fd), (fd))
 ON_FILE(ftruncate, (int fd, off_t length), (fd, length))
 ON_FILE(ftruncate64, (int fd, off64_t length), (fd, length))
-int posix_fallocate(int fd, off_t from, off_t length);
-int posix_fallocate64(int fd, off64_t from, off64_t length);
-ON_FILE(posix_fallocate, (int fd, off_t from, off_t length), (fd, from, length))
-ON_FILE(posix_fallocate64, (int fd, off64_t from, off64_t length), (fd, from, length))
+ON_FILE(fallocate64, (int fd, int mode, off64_t from, off64_t length), (fd, mode, from, length))
 ON_NAME(fsync, (int fd), (fd)) /* directories too */
 int rename(const char *from, const char *to);
 int renameat(int from_fd, const char *from, int to_fd, const char *to);

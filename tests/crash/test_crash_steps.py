@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.crash.lives import SCENARIOS
-from tests.support.groups import installed_program
+from tests.crash.preloading import built_library
 
 pytestmark = pytest.mark.external
 
@@ -23,23 +23,27 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 MEMORY = Path("/dev/shm")
 SECONDS_MAX = 600
+ON_SHARES = ("member@smb", "conversion@nfs", "conversion@smb", "install@smb")
 
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    compiler = installed_program("cc")
-    built = tmp_path_factory.mktemp("library") / "stop_at.so"
-    source = HERE / "stop_at.c"
-    subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", built, source, "-ldl"], check=True)
-    return built
+    directory = tmp_path_factory.mktemp("library")
+    built_library("file_systems", directory)
+    return built_library("stop_at", directory)
 
 
 def stop_at_steps(library: Path, place: Path, scenario: str, first: int, every: int) -> int:
-    """Stop the scenario at these steps and check it each time. Return the number of stops."""
+    """Stop the scenario at these steps and check it each time. Return the number of stops.
+
+    `SCENARIO@NAME` runs it under the rules of a file system from `file_systems.c`.
+    """
+    scenario, _, rules = scenario.partition("@")
+    libraries = f"{library.with_name('file_systems.so')} {library}" if rules else str(library)
     done = subprocess.run(
         [sys.executable, "-m", "tests.crash.stopping", scenario, str(first), str(every), str(place)],
         cwd=ROOT,
-        env=os.environ | {"LD_PRELOAD": str(library)},
+        env=os.environ | {"LD_PRELOAD": libraries, "FILE_SYSTEM": rules},
         capture_output=True,
         text=True,
         timeout=SECONDS_MAX,
@@ -54,7 +58,10 @@ def place(tmp_path: Path) -> Path:
     return MEMORY if MEMORY.is_dir() else tmp_path
 
 
-@pytest.mark.parametrize(("scenario", "every"), [("member", 17), ("restore", 9), ("install", 11)])
+@pytest.mark.parametrize(
+    ("scenario", "every"),
+    [("member", 17), ("restore", 9), ("install", 11), ("replacement@nfs", 1), ("replacement@smb", 1)],
+)
 def test_acknowledged_changes_survive_a_stop_at_some_steps(
     library: Path, tmp_path: Path, scenario: str, every: int
 ) -> None:
@@ -63,7 +70,7 @@ def test_acknowledged_changes_survive_a_stop_at_some_steps(
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", [*(name for name in SCENARIOS if name != "replacement"), *ON_SHARES])
 def test_acknowledged_changes_survive_a_stop_at_every_step(
     library: Path, tmp_path: Path, scenario: str
 ) -> None:

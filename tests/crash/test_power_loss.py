@@ -22,7 +22,7 @@ import lmdb
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendError
-from tests.support.groups import installed_program
+from tests.crash.preloading import built_library
 
 from .flushing import FLUSHES, MAP_BYTES, content_of, contents
 
@@ -58,11 +58,8 @@ class Recording:
 
 @pytest.fixture(scope="module")
 def recording(tmp_path_factory: pytest.TempPathFactory) -> Recording:
-    compiler = installed_program("cc")
     place = tmp_path_factory.mktemp("recording")
-    library, record = place / "record_writes.so", place / "record"
-    source = HERE / "record_writes.c"
-    subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
+    library, record = built_library("record_writes", place), place / "record"
     done = subprocess.run(
         [sys.executable, "-m", "tests.crash.flushing", str(place), str(record)],
         cwd=ROOT,

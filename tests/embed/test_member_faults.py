@@ -89,7 +89,7 @@ def test_failed_snapshot_write_stops_the_member_and_names_the_file(tmp_path: Pat
     asyncio.run(scenario())
     [(message, error)] = messages
     assert message == "failed to save a snapshot"
-    assert re.search(r"\.snap: I/O error .* Free some space or replace the disk", error)
+    assert re.search(r"\.snap: I/O error .* Correct the cause", error)
 
 
 @pytest.mark.patches

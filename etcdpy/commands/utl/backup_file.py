@@ -6,7 +6,6 @@ to it.
 
 from __future__ import annotations
 
-import fcntl
 import os
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -25,6 +24,7 @@ from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import BadPages, MissingPages
 from etcdpy.storage.backend.read_only import MissingTable, open_read_only
+from etcdpy.storage.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -86,12 +86,10 @@ def _check_digest(file: IO[bytes], size: int) -> None:
 @contextmanager
 def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Contents]:
     descriptor = file.fileno()
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError as error:
+    if not try_lock(descriptor, Path(name), is_shared=True):
         raise CommandError(
             f"{name} is in use by another process: stop the member first, or use `etcdpyctl snapshot save`"
-        ) from error
+        )
     size = os.fstat(descriptor).st_size
     try:
         with ExitStack() as stack:

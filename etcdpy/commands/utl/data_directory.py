@@ -8,6 +8,9 @@ power loss, the next run removes the staged files, and until then a member refus
 If the WAL has a separate directory, its segments are moved there just before that rename. A crash between the
 two steps leaves a WAL without a database. The next run detects this and reports an error instead of writing
 there.
+
+`member` exists already if it is a mount point or contains one. The files are then staged in `member/snap`,
+and moved one by one. Renaming the database completes the operation.
 """
 
 from __future__ import annotations
@@ -39,6 +42,18 @@ if TYPE_CHECKING:
 
 
 MEMBER_DIRECTORY: Final = "member"
+# What a new volume contains: on ext4, ZFS and NetApp's NFS, under macOS, and under Windows.
+VOLUME_NAMES: Final = (
+    "lost+found",
+    ".zfs",
+    ".snapshot",
+    ".DS_Store",
+    ".fseventsd",
+    ".Spotlight-V100",
+    ".Trashes",
+    "$RECYCLE.BIN",
+    "System Volume Information",
+)
 
 
 def resolve_layout(data_dir: str, wal_dir: str) -> Layout:
@@ -54,9 +69,11 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
     Raises:
         CommandError: the directory is not empty, or a file cannot be written.
     """
-    staging_dir = layout.data_dir / STAGING_NAME
-    _require_absent(layout)
-    is_wal_inside = layout.wal_dir == layout.data_dir / MEMBER_DIRECTORY / "wal"
+    member_dir = layout.data_dir / MEMBER_DIRECTORY
+    has_member_dir = member_dir.exists()
+    staging_dir = (layout.snap_dir if has_member_dir else layout.data_dir) / STAGING_NAME
+    _require_absent(layout, staging_dir)
+    is_wal_inside = layout.wal_dir == member_dir / "wal" and not has_member_dir
     wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
     staging = Layout(staging_dir, wal_parent / "wal")
     needed = {one for path in (staging.snap_dir, wal_parent) for one in (path, *path.parents)}
@@ -67,12 +84,15 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
             make_directories(wal_parent)
             with signals.interruptible():
                 yield staging
-            if not is_wal_inside:
-                _move_segments(staging.wal_dir, layout.wal_dir)
             sync_path(staging.backend)
             sync_path(staging.snap_dir)
             sync_path(staging_dir / MEMBER_DIRECTORY)
-            (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
+            if not is_wal_inside:
+                _move_segments(staging.wal_dir, layout.wal_dir)
+            if has_member_dir:
+                _move_database(staging, layout)
+            else:
+                (staging_dir / MEMBER_DIRECTORY).rename(member_dir)
         except BaseException as error:
             _empty(staging_dir)
             _remove_directories(created)
@@ -81,7 +101,7 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
             raise
         sync_path(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
         shutil.rmtree(staging_dir)
-        sync_path(layout.data_dir)
+        sync_path(staging_dir.parent)
 
 
 def create_log(layout: Layout, identity: Identity) -> wal.Log:
@@ -123,20 +143,28 @@ def record_origin(layout: Layout) -> None:
     wal.replace_file(wal.RealFiles(), layout.wal_dir / ORIGIN_NAME, encode_id(origin))
 
 
-def _require_absent(layout: Layout) -> None:
+def _require_absent(layout: Layout, staging_dir: Path) -> None:
     """Remove the leftovers of an unfinished run. Raise CommandError if the directories hold other files."""
-    if _is_occupied(layout.data_dir):
+    if _is_occupied(layout.data_dir, layout):
         raise CommandError(f'data-dir "{layout.data_dir}" not empty or could not be read')
-    if _is_occupied(layout.wal_dir):
+    if _is_occupied(layout.wal_dir, layout):
         raise CommandError(f'wal-dir "{layout.wal_dir}" exists')
     # Keep the staging directory until a run succeeds, so that a member cannot start here with no data.
-    _empty(layout.data_dir / STAGING_NAME)
-    if layout.wal_dir != layout.data_dir:
+    _empty(staging_dir)
+    if layout.wal_dir != staging_dir.parent:
         shutil.rmtree(layout.wal_dir / STAGING_NAME, ignore_errors=True)
 
 
-def _is_occupied(path: Path) -> bool:
-    return path.exists() and (not path.is_dir() or any(one.name != STAGING_NAME for one in path.iterdir()))
+def _is_occupied(path: Path, layout: Layout) -> bool:
+    """Return whether `path` holds anything but new volumes at the layout's directories, and staged files."""
+    if not path.is_dir():
+        return path.exists()
+    own = (layout.snap_dir.parent, layout.snap_dir, layout.wal_dir)
+    return any(
+        one not in own or _is_occupied(one, layout)
+        for one in path.iterdir()
+        if one.name != STAGING_NAME and one.name not in VOLUME_NAMES
+    )
 
 
 def _empty(staging_dir: Path) -> None:
@@ -159,6 +187,15 @@ def _remove_directories(created: list[Path]) -> None:
         else:
             with suppress(OSError):
                 path.rmdir()
+
+
+def _move_database(staged: Layout, target: Layout) -> None:
+    """Move the Raft snapshot to its final directory, and then the database."""
+    for snapshot in sorted(staged.snap_dir.glob("*.snap")):
+        snapshot.rename(target.snap_dir / snapshot.name)
+    sync_path(target.snap_dir)
+    staged.backend.rename(target.backend)
+    sync_path(target.snap_dir)
 
 
 def _move_segments(staged: Path, target: Path) -> None:

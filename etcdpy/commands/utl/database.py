@@ -28,9 +28,10 @@ from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendCorrupt, BackendError, Bucket
+from etcdpy.storage.backend.replacement import unplaced_copy
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
 
     from etcdpy.state.cluster.v2_format import ClusterState
@@ -65,9 +66,19 @@ class Contents:
 def require_exists(path: Path) -> None:
     """Raise CommandError with etcdutl's message if a path does not exist."""
     try:
+        check_is_placed(path)
         path.stat()
     except OSError as error:
         raise CommandError(f"stat {path}: {(error.strerror or '').lower()}") from error
+
+
+def check_is_placed(database: Path) -> None:
+    """Raise CommandError if the database is missing only because its replacement was interrupted."""
+    if (copy := unplaced_copy(database)) is not None:
+        raise CommandError(
+            f"a defragmentation was interrupted, and nothing is lost: rename {copy} to {database}, "
+            "or start the member once"
+        )
 
 
 def open_bbolt(path: Path) -> bolt.BoltFile:
@@ -108,10 +119,11 @@ def is_lmdb(path: Path) -> bool:
         return has_lmdb_magic(file.read(HEAD_BYTES))
 
 
-def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None:
+def rewrite_bbolt(path: Path, unlock: Callable[[], None], meta: Mapping[bytes, bytes] | None = None) -> None:
     """Replace a bbolt file with a copy that has no free pages.
 
     Args:
+        unlock: closes the descriptor that locks the file. NFS and SMB replace only a closed file atomically.
         meta: new contents for the `meta` bucket; by default the existing rows are copied.
     """
     # Servers remove leftover files with this prefix when they start.
@@ -124,11 +136,14 @@ def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None
             with file_progress("Rewriting", staging):
                 bolt.write_file(file, buckets, page_bytes=reader.meta.page_bytes)
                 file.flush()
-                os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
+                with suppress(OSError):  # some file systems have no modes
+                    os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
                 sync_file(file.fileno())
+        unlock()
         staging.rename(path)
     finally:
-        staging.unlink(missing_ok=True)
+        if path.exists():  # SMB deletes the target of a failed rename, and then the copy is all that is left
+            staging.unlink(missing_ok=True)
     sync_path(path.parent)
 
 

@@ -15,10 +15,10 @@ from etcdpy.foundation.durations import duration_text
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import BackendError, explained
-from etcdpy.storage.backend.defragmenter import COPY_SUFFIX
+from etcdpy.storage.backend.replacement import COPY_SUFFIX
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
@@ -31,9 +31,9 @@ def defrag(arguments: Sequence[str], options: Options) -> None:
     started = time.monotonic()
     try:
         require_exists(path)
-        with lock_data_directory(layout, options.seconds("timeout")), explained(path):
+        with lock_data_directory(layout, options.seconds("timeout")) as unlock, explained(path):
             log_info("defragmenting", path=path)
-            before, after = _defragment(path)
+            before, after = _defragment(path, unlock)
     except (CommandError, BackendError, bolt.BoltError, OSError) as error:
         reason = os_error_text(error) if isinstance(error, OSError) else str(error)
         raise CommandError(f"Failed to defragment etcd data[{layout.data_dir}] ({reason})") from error
@@ -47,11 +47,11 @@ def defrag(arguments: Sequence[str], options: Options) -> None:
     )
 
 
-def _defragment(path: Path) -> tuple[int, int]:
+def _defragment(path: Path, unlock: Callable[[], None]) -> tuple[int, int]:
     """Rewrite a database. Return its size in bytes before and after."""
     if not is_lmdb(path):
         before = path.stat().st_size
-        rewrite_bbolt(path)
+        rewrite_bbolt(path, unlock)
         return before, path.stat().st_size
     failures: list[BackendError] = []
     copy = path.with_name(path.name + COPY_SUFFIX)

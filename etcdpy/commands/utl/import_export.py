@@ -21,6 +21,7 @@ from etcdpy.commands.commandline.progress import file_progress
 from etcdpy.commands.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
 from etcdpy.commands.utl.database import (
     Position,
+    check_is_placed,
     is_lmdb,
     open_bbolt,
     open_lmdb,
@@ -28,7 +29,7 @@ from etcdpy.commands.utl.database import (
     read_contents,
     write_database,
 )
-from etcdpy.commands.utl.lock import lock_data_directory
+from etcdpy.commands.utl.lock import lock_data_directory, lock_database
 from etcdpy.commands.utl.output import log_info, log_warning
 from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
 from etcdpy.foundation.fsync import sync_file
@@ -71,7 +72,7 @@ def import_member(arguments: Sequence[str], options: Options) -> None:
     path = _database_of(source)
     if is_lmdb(path):
         raise CommandError(f"{path} is a database of etcdpy already")
-    with lock_data_directory(source, options.seconds("timeout")):
+    with lock_database(path, options.seconds("timeout")):
         member = read_member(source)
         with _open_bbolt_database(source, path, member) as reader:
             position = _applied_position(member, *_stored_position(reader))
@@ -148,6 +149,7 @@ def _database_of(layout: Layout) -> Path:
             f"{layout.data_dir} is a file, but --from needs a data directory. Unpack an archive first; "
             "for a snapshot or a copy of member/snap/db, use `etcdpyutl snapshot restore`"
         )
+    check_is_placed(layout.backend)
     if not layout.backend.is_file():
         raise CommandError(f"open {layout.backend}: no such file or directory")
     return layout.backend

@@ -24,6 +24,7 @@ class LiveKeys:
     def __init__(self) -> None:
         self._is_live: dict[bytes, bool] = {}  # keyed by digest
         self._parts = 0
+        self._can_spill = True
         self._sorter: RowSorter | None = None
 
     def add(self, key: bytes) -> None:
@@ -46,8 +47,13 @@ class LiveKeys:
 
     def _set(self, key: bytes, is_live: bool) -> None:
         self._is_live[blake2b(key, digest_size=DIGEST_BYTES).digest()] = is_live
-        if len(self._is_live) > KEYS_MAX:
-            self._write_part()
+        if len(self._is_live) > KEYS_MAX and self._can_spill:
+            try:
+                tempfile.gettempdir()
+            except FileNotFoundError:  # nothing is writable, so count in memory, as etcdutl does
+                self._can_spill = False
+            else:
+                self._write_part()
 
     def _write_part(self) -> None:
         """Spill the keys to the sorter. Each row holds the digest, the batch number and an is-live byte."""

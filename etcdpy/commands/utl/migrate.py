@@ -37,7 +37,7 @@ from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import Bucket, explained
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
@@ -54,7 +54,7 @@ def migrate(arguments: Sequence[str], options: Options) -> None:
     target = _parse_target(options.text("target-version"))
     layout = resolve_layout(options.text("data-dir"), "")
     require_exists(layout.backend)
-    with lock_data_directory(layout, options.seconds("timeout")), explained(layout.backend):
+    with lock_data_directory(layout, options.seconds("timeout")) as unlock, explained(layout.backend):
         current = _read_version(layout.backend)
         if current == target:
             log_info("storage version up-to-date", storage_version=current.short)
@@ -67,13 +67,13 @@ def migrate(arguments: Sequence[str], options: Options) -> None:
             if not options.is_set("force"):
                 raise
             log_info("normal migrate failed, trying with force", error=str(fault))
-            _write_version(layout.backend, target)
+            _write_version(layout.backend, target, unlock)
             if target < FIRST_WITH_STORAGE_VERSION:
                 log_warning("forcefully cleared storage version")
             else:
                 log_warning("forcefully set storage version", storage_version=target.short)
             return
-        _write_version(layout.backend, target)
+        _write_version(layout.backend, target, unlock)
         for step in steps:
             log_info("updated storage version", new_storage_version=step)
 
@@ -149,7 +149,7 @@ def _version_of(meta: dict[bytes, bytes]) -> Version:
     return OLDEST
 
 
-def _write_version(path: Path, version: Version) -> None:
+def _write_version(path: Path, version: Version, unlock: Callable[[], None]) -> None:
     if is_lmdb(path):
         with open_lmdb(path) as backend:
             backend.put(Bucket.META, STORAGE_VERSION, str(version).encode())
@@ -160,4 +160,4 @@ def _write_version(path: Path, version: Version) -> None:
     meta.pop(STORAGE_VERSION, None)
     if version >= FIRST_WITH_STORAGE_VERSION:
         meta[STORAGE_VERSION] = str(version).encode()
-    rewrite_bbolt(path, meta)
+    rewrite_bbolt(path, unlock, meta)

@@ -7,7 +7,6 @@ node.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import stat
 from contextlib import ExitStack
@@ -54,6 +53,8 @@ from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendCorrupt, Bucket, explained
+from etcdpy.storage.backend.replacement import finish_replacement
+from etcdpy.storage.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -147,16 +148,20 @@ def lock_data_directory(where: Layout) -> int:
     check_is_usable(where)
     try:
         make_directories(where.snap_dir)
-        descriptor = os.open(where.lock, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        raise DataDirectoryError(f"cannot access data directory: {_go_text(error)}") from error
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
-        os.close(descriptor)
-        raise DataDirectoryError(
-            f"cannot access data directory: {where.data_dir} is in use by another process"
-        ) from None
+        raise _inaccessible("mkdir", error) from error
+    with ExitStack() as opened:
+        try:
+            descriptor = os.open(where.lock, os.O_RDWR | os.O_CREAT, 0o600)
+            opened.callback(os.close, descriptor)
+            if not try_lock(descriptor, where.lock):
+                raise DataDirectoryError(
+                    f"cannot access data directory: {where.data_dir} is in use by another process"
+                )
+            finish_replacement(where.backend)
+        except OSError as error:
+            raise _inaccessible("open", error) from error
+        opened.pop_all()
     return descriptor
 
 
@@ -164,11 +169,13 @@ def check_is_usable(where: Layout) -> None:
     """Raise DataDirectoryError if the directory belongs to a v2 proxy or holds an unfinished restore."""
     if (where.data_dir / "member").is_dir() and (where.data_dir / "proxy").is_dir():
         raise DataDirectoryError("invalid datadir; both member and proxy directories exist")
-    if (where.data_dir / STAGING_NAME).is_dir() and not (where.data_dir / "member").exists():
-        raise DataDirectoryError(
-            f"a restore or an import into {where.data_dir} has not finished. Run it again, or remove "
-            f"{where.data_dir / STAGING_NAME} to start without data"
-        )
+    for result in (where.data_dir / "member", where.backend):
+        staging = result.with_name(STAGING_NAME)
+        if os.path.isdir(staging) and not result.exists():
+            raise DataDirectoryError(
+                f"a restore or an import into {where.data_dir} has not finished. Run it again, or remove "
+                f"{staging} to start without data"
+            )
 
 
 def make_directories(path: Path) -> list[Path]:
@@ -212,9 +219,10 @@ def check_data_directory(config: Config, log: Logger) -> None:
         )
 
 
-def _go_text(error: OSError) -> str:
-    """Format a failed mkdir like Go does: `mkdir PATH: not a directory`."""
-    return f"mkdir {error.filename}: {(error.strerror or '').lower()}"
+def _inaccessible(action: str, error: OSError) -> DataDirectoryError:
+    """Format a failed call like Go does: `mkdir PATH: not a directory`."""
+    reason = (error.strerror or "").lower()
+    return DataDirectoryError(f"cannot access data directory: {action} {error.filename}: {reason}")
 
 
 def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Platform) -> MemberParts:

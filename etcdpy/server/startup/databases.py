@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
@@ -16,6 +16,7 @@ from etcdpy.storage.backend.deletion import freed_in_background, start_deletion
 from etcdpy.storage.backend.environment import MAP_BYTES_MIN, Database, readers_of, remove_file
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.flush_schedule import INTERVAL_S, SMALL_BATCH_WAIT_S
+from etcdpy.storage.backend.replacement import can_rename_over_open, remove_leftovers
 from etcdpy.storage.backend.residency import Residency
 from etcdpy.storage.backend.structure import check_structure
 
@@ -88,6 +89,8 @@ class DatabaseFiles:
             raise
         if self._is_starting:
             self._is_starting = False
+            if backend.consistent_index:  # an earlier release would have put an empty file beside the copy
+                remove_leftovers(self.path)
             self._residency.wait_until_warm(WARMING_S_MAX)
         return backend
 
@@ -147,7 +150,7 @@ class DatabaseFiles:
     def install(self, index: int) -> None:
         if self.path.with_name(DISAGREEMENT_NAME).exists():  # a start may complete the install
             self.keep_differing(index)
-        with freed_in_background(self.path):
+        with freed_in_background(self.path) if can_rename_over_open(self.path) else nullcontext():
             self.received.install(index, self.path)
         self._crash_note.clear()
 

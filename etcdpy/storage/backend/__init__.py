@@ -36,6 +36,7 @@ Read `layers` first, then `backend`.
     committer       the thread that writes a batch to LMDB, in one `transaction`
     buckets         the list of buckets
     environment     creating, locking and mapping the file; `file_check` checks it for damage first
+    replacement     replaces the open file with its copy, also on NFS and SMB
     structure       a check of all pages, without LMDB
     reader          consistent views and scans
     outlines        the sizes of records, without reading their values

@@ -549,7 +549,8 @@ class Backend(Layers):
         yield partial(fetch_free_list, self.database)
         with self.view() as view:
             try:
-                self.path.stat()  # a deleted file stays readable, but only until the member stops
+                if self._defragmenter.copy is None:  # the file may have no name while a copy replaces it
+                    self.path.stat()  # a deleted file stays readable, but only until the member stops
                 # A flush may be running, but it writes the other meta page and no page of this view.
                 yield from check_free_pages(PageFile(self.database.descriptor, view.txn_id))
             except (BadPages, OSError) as error:

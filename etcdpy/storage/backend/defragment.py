@@ -10,8 +10,8 @@ The other rows are picked up by later steps, so the copy is complete after the l
 
 Records are checked before they are copied, and get new checksums. A damaged record fails the copy.
 
-Each step is fsynced, so that the final fsync does not have to write the whole file. A rename then replaces
-the old file. A crash leaves either the old file or the new one, and both contain all flushed data.
+Each step is fsynced, so that the final fsync does not have to write the whole file. The copy then replaces
+the old file (see `replacement`). A crash leaves either of them, and both contain all flushed data.
 
 The database and the log take priority for disk space: free space is checked before each step, and a flush
 that hits a full disk deletes the copy and retries.
@@ -28,11 +28,12 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage.backend.buckets import Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.committer import sort_keys
-from etcdpy.storage.backend.environment import Database, remove_file, replace_file
+from etcdpy.storage.backend.environment import Database, remove_file
 from etcdpy.storage.backend.errors import BackendError, BackendFull, translate
 from etcdpy.storage.backend.file_size import row_bytes
 from etcdpy.storage.backend.long_keys import CHUNK, rows_of
 from etcdpy.storage.backend.reader import AFTER
+from etcdpy.storage.backend.replacement import replace_database
 from etcdpy.storage.backend.shelves import Changes
 from etcdpy.storage.backend.transaction import put_records, put_rows
 from etcdpy.storage.backend.volume import volume_of
@@ -227,7 +228,7 @@ class Copy:
             if self._is_cancelled:
                 raise BackendError("the defragmentation was cancelled")
             try:
-                replace_file(self._path, self._target)
+                replace_database(self._source, self._path)
                 self.is_placed = True
                 self.database.path = self._target
                 sync_path(self._target.parent)

@@ -11,6 +11,7 @@ from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import start_deletion
 from etcdpy.storage.backend.environment import Database, remove_file
 from etcdpy.storage.backend.errors import BackendError
+from etcdpy.storage.backend.replacement import COPY_SUFFIX
 
 if TYPE_CHECKING:
     from threading import Thread
@@ -19,9 +20,6 @@ if TYPE_CHECKING:
 
 # Minimum free space that a defragmentation leaves on the volume.
 KEEP_FREE_BYTES_MIN: Final = 1 << 18
-
-# Suffix of the file that a defragmentation is writing.
-COPY_SUFFIX: Final = ".tmp"
 
 
 class Defragmenter:

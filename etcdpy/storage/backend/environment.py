@@ -1,11 +1,10 @@
-"""Create, lock, open and replace the database file, which is an LMDB environment.
+"""Create, lock and open the database file, which is an LMDB environment.
 
 LMDB keeps its reader table in a separate file next to it. The memory map reserves address space so that the
 database can grow. After a defragmentation the old file is unlinked, but stays open until its views are
 closed.
 """
 
-import fcntl
 import mmap
 import os
 from collections.abc import Callable
@@ -37,6 +36,7 @@ from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
 from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.tally import Tally
+from etcdpy.storage.locks import try_lock
 
 # Address space to reserve; it uses no disk or memory. The size is halved until the system accepts it.
 MAP_BYTES: Final = 1 << 40
@@ -72,6 +72,8 @@ class Database:
         self.on_scan: Callable[[bool], None] | None = None
         self.is_cold = False
         """Whether the file is too large to be kept in the page cache."""
+        self.moved_to: Path | None = None
+        """Where the file was moved to make way for its copy. It is deleted there when it is closed."""
         self._views = 0
         self._is_retired = False
         self._had_links = has_links(self.descriptor)
@@ -230,6 +232,9 @@ class Database:
                 close_deleted(self.descriptor)
             else:
                 os.close(self.descriptor)
+            if self._is_retired and self.moved_to is not None:
+                with suppress(OSError):  # the next start tries again
+                    remove_file(self.moved_to)
 
     def while_open(self, action: Callable[[], None]) -> None:
         """Run `action` if the file is open, and keep other threads from closing it meanwhile."""
@@ -266,15 +271,6 @@ def create_file(path: Path, *, sync: bool) -> None:
         sync_path(path.parent)
 
 
-def replace_file(source: Path, target: Path) -> None:
-    """Rename the open database `source` over `target`.
-
-    Processes that have `target` open keep using the old file.
-    """
-    readers_of(source).rename(readers_of(target))
-    source.rename(target)
-
-
 def remove_file(path: Path) -> None:
     """Remove a database's files."""
     path.unlink(missing_ok=True)
@@ -290,10 +286,11 @@ def lock_file(path: Path) -> int:
     """Lock the file exclusively, because LMDB itself would allow two members to write to it."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError as error:
+        if not try_lock(descriptor, path):
+            raise BackendLocked(f"{path} is in use by another process")
+    except BaseException:
         os.close(descriptor)
-        raise BackendLocked(f"{path} is in use by another process") from error
+        raise
     return descriptor
 
 

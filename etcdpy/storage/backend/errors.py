@@ -3,6 +3,8 @@
 Packages that use the backend do not import `lmdb`. Internal bugs raise `AssertionError` instead.
 """
 
+import errno
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -77,6 +79,11 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
         return damaged(path, str(error))
     if is_out_of_address_space(error):
         return BackendFull(f"{path} does not fit within the address space limit, ulimit -v ({error})")
+    if lacks_shared_maps(error):
+        return BackendError(
+            f"{path}: its file system has no shared memory maps, which the database needs. "
+            "Use another disk, or mount this one without direct I/O"
+        )
     # LMDB reports a short write as an I/O error, so the free space is checked too.
     if isinstance(error, _FULL):
         kind = VolumeFull if isinstance(error, lmdb.DiskError) else BackendFull
@@ -84,6 +91,11 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
     if not _has_free_space(path.parent):
         return VolumeFull(f"{path.parent}: no space for the database (no space left on device)")
     return BackendError(f"{path}: {error}")
+
+
+def lacks_shared_maps(error: lmdb.Error) -> bool:
+    """Return whether `mmap` has refused the file system. py-lmdb gives only the text of the error."""
+    return str(error).endswith(os.strerror(errno.ENODEV))
 
 
 def is_out_of_address_space(error: lmdb.Error) -> bool:

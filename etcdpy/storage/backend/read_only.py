@@ -15,6 +15,7 @@ import lmdb
 from etcdpy.storage.backend.buckets import DIGESTED, ETCD_BUCKETS, NAMES, TAILS_NAME, Bucket
 from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.environment import ENGINE
+from etcdpy.storage.backend.errors import lacks_shared_maps, translate
 from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.seal import Seal, stored_seal
@@ -72,6 +73,7 @@ def open_tables(
 
     Raises:
         BadPages: LMDB has reported an error.
+        BackendError: the file system cannot map the file.
     """
     try:
         env = lmdb.open(
@@ -84,6 +86,8 @@ def open_tables(
             lib_version=ENGINE,
         )
     except lmdb.Error as error:
+        if lacks_shared_maps(error):
+            raise translate(error, path) from error
         raise BadPages(str(error)) from error
     try:
         tables: list[Any] = [

@@ -86,7 +86,10 @@ class BoltFile:
     def map(cls, descriptor: int, name: str) -> BoltFile:
         """Like `open`, but take a file descriptor, which may be closed afterwards."""
         try:
-            data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+            # A mount with direct I/O refuses shared maps.
+            data = mmap.mmap(descriptor, 0, mmap.MAP_PRIVATE, mmap.PROT_READ)
+        except OSError as refusal:
+            raise OSError(refusal.errno, f"cannot map it into memory ({refusal.strerror})", name) from refusal
         except ValueError as error:  # an empty file cannot be mapped
             raise CorruptFile(f"{name}: {error}") from error
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.fsync import NO_ROOM
+from etcdpy.foundation.read_errors import is_unreadable
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -81,7 +82,7 @@ class LogFailed(WalError):
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
             f"{path}: I/O error ({error}). No more entries are accepted; acknowledged writes "
-            "are safe. Free some space or replace the disk, then restart this member."
+            f"are safe. {_remedy(error)}, then restart this member."
         )
 
 
@@ -94,8 +95,8 @@ class SnapshotFailed(WalError):
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
-            f"{path}: I/O error ({error}). Acknowledged writes are safe in the log. Free some space "
-            "or replace the disk, then restart this member."
+            f"{path}: I/O error ({error}). Acknowledged writes are safe in the log. "
+            f"{_remedy(error)}, then restart this member."
         )
         self.lacks_room = error.errno in NO_ROOM
 
@@ -105,3 +106,9 @@ class CorruptSnapshot(WalError):
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(f"{path}: {reason}")
+
+
+def _remedy(error: OSError) -> str:
+    if error.errno in NO_ROOM:
+        return "Free some space"
+    return "Check or replace the disk" if is_unreadable(error) else "Correct the cause"

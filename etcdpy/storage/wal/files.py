@@ -7,12 +7,14 @@ disk should model exactly these losses.
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import sys
 from typing import TYPE_CHECKING, Final, Protocol
 
-from etcdpy.foundation.fsync import sync_data, sync_path
+from etcdpy.foundation.fsync import UNSUPPORTED, sync_data, sync_path
+from etcdpy.foundation.systems import c_library
 from etcdpy.storage.locks import try_range_lock
 
 if TYPE_CHECKING:
@@ -37,7 +39,7 @@ class Files(Protocol):
     def truncate(self, descriptor: int, length: int) -> None: ...
 
     def preallocate(self, descriptor: int, length: int) -> None:
-        """Extend the file to this length with zeros, and reserve the space on disk."""
+        """Extend the file to this length with zeros, and reserve the space if the file system can."""
 
     def fdatasync(self, descriptor: int) -> None: ...
 
@@ -52,6 +54,8 @@ class Files(Protocol):
 
     def make_directory(self, path: Path) -> None:
         """Create a directory (mode 0700) and any missing parents, and fsync them. No-op if it exists."""
+
+    def is_directory(self, path: Path) -> bool: ...
 
     def list_directory(self, path: Path) -> list[str]:
         """Return the sorted names in the directory, or an empty list if it does not exist."""
@@ -81,17 +85,8 @@ class RealFiles:
         os.ftruncate(descriptor, length)
 
     def preallocate(self, descriptor: int, length: int) -> None:
-        if os.fstat(descriptor).st_size >= length:
-            return
-        if sys.platform == "linux":
-            try:
-                os.posix_fallocate(descriptor, 0, length)
-            except OSError as error:
-                if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
-                    raise
-            else:
-                return
-        os.ftruncate(descriptor, length)
+        if os.fstat(descriptor).st_size < length and not _reserve(descriptor, length):
+            os.ftruncate(descriptor, length)
 
     def fdatasync(self, descriptor: int) -> None:
         if self._syncs:
@@ -119,6 +114,9 @@ class RealFiles:
         path.mkdir(mode=0o700, exist_ok=True)
         self.sync_directory(path.parent)
 
+    def is_directory(self, path: Path) -> bool:
+        return path.is_dir()
+
     def list_directory(self, path: Path) -> list[str]:
         try:
             return sorted(os.listdir(path))
@@ -128,6 +126,23 @@ class RealFiles:
     def sync_directory(self, path: Path) -> None:
         if self._syncs:
             sync_path(path)
+
+
+def _reserve(descriptor: int, length: int) -> bool:
+    """Extend a file with Linux's `fallocate`. Return False if the system or the file system lacks it.
+
+    glibc's `posix_fallocate` would then write to each block, which takes 15,000 writes for a segment.
+    """
+    if sys.platform == "linux":
+        # musl has only the second name, and its offsets always have 64 bits.
+        fallocate = getattr(c_library(), "fallocate64", None) or c_library().fallocate
+        if fallocate(descriptor, 0, ctypes.c_int64(0), ctypes.c_int64(length)) == 0:
+            return True
+        number = ctypes.get_errno()
+        # A seccomp filter refuses with EPERM.
+        if number not in UNSUPPORTED and number not in (errno.ENOSYS, errno.EPERM, errno.EINTR):
+            raise OSError(number, os.strerror(number))
+    return False
 
 
 def write_file(files: Files, path: Path, data: bytes) -> None:

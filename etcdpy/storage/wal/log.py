@@ -55,7 +55,9 @@ AHEAD_BYTES: Final = 1 << 16
 # A larger write is not followed by zeros. They would double the bytes written, and serve too few fsyncs.
 SMALL_WRITE_BYTES_MAX: Final = AHEAD_BYTES // 4
 
+# etcd gives these two names to unfinished segments, and so removes them too.
 _PREPARED_NAME: Final = "0.tmp"
+_FIRST_PREPARED_NAME: Final = "1.tmp"
 
 
 def exists(directory: Path, *, files: Files | None = None) -> bool:
@@ -112,7 +114,7 @@ class Log:
     ) -> Log:
         """Create a log with the given initial entries.
 
-        Creation is atomic: after a crash the directory is either complete or absent.
+        Creation is atomic: after a crash the log is either complete or absent.
         """
         log = cls(directory, files or RealFiles(), segment_bytes, segments_max)
         log._metadata = metadata
@@ -283,12 +285,20 @@ class Log:
             self._segments.clear()
 
     def _create_first(self, entries: Sequence[tuple[int, bytes]], hard_state: bytes | None) -> None:
+        """Prepare the first segment under a temporary name, and then rename it.
+
+        Scripts take the directory as the sign of a log, so a new one appears with its segment. An existing
+        one stays, because it may be a mount point.
+        """
         files, name = self._files, SegmentName(0, 0)
-        staging = self.directory.with_name(self.directory.name + ".tmp")
         if exists(self.directory, files=files):
             raise LogExists(self.directory)
-        files.make_directory(staging)
-        descriptor = open_locked(files, staging / str(name), create=True)
+        if files.is_directory(self.directory):
+            prepared = self.directory / _FIRST_PREPARED_NAME
+        else:
+            prepared = self.directory.with_name(self.directory.name + ".tmp") / str(name)
+            files.make_directory(prepared.parent)
+        descriptor = open_locked(files, prepared, create=True)
         self._segments.append((name, descriptor))
         try:
             # Another process may have created the log before we acquired the lock.
@@ -299,16 +309,28 @@ class Log:
             frames, self._crc, self.last_index = self._encode(entries, hard_state)
             self._hard_state = hard_state or b""
             content = b"".join([head, snapshot, *frames])
-            with self._final_errors():
+            try:
                 prepare_segment(files, descriptor, content, self._segment_bytes)
-                files.sync_directory(staging)
-                files.rename(staging, self.directory)
-                files.sync_directory(self.directory.parent)
+                self._place_first(prepared, name)
+            except OSError as error:
+                raise LogFailed(self.directory / str(name), error) from error
         except BaseException:
             self.close()
             raise
         self._offset = len(content)
         self._names = [name]
+
+    def _place_first(self, prepared: Path, name: SegmentName) -> None:
+        files, directory = self._files, self.directory
+        if prepared.parent == directory:
+            files.rename(prepared, directory / str(name))
+            files.sync_directory(directory)
+            return
+        files.sync_directory(prepared.parent)
+        files.close(self._segments.pop()[1])  # SMB cannot rename a directory while a file in it is open
+        files.rename(prepared.parent, directory)
+        self._segments.append((name, open_locked(files, directory / str(name))))
+        files.sync_directory(directory.parent)
 
     def _recover(self, snapshot: SnapshotRecord) -> Recovered:
         files, directory = self._files, self.directory
@@ -352,7 +374,7 @@ class Log:
         write_all(self._files, self._segments[-1][1], data[start : self._offset], start)
 
     def _clear_tail(self) -> None:
-        """Overwrite the rest of the segment with zeros, and remove temporary files.
+        """Overwrite the rest of the segment with zeros, and remove unfinished segments.
 
         Otherwise parts of a torn write could later look like records.
         """
@@ -361,7 +383,7 @@ class Log:
         self._files.preallocate(descriptor, self._segment_bytes)
         self._files.fdatasync(descriptor)
         for name in self._files.list_directory(self.directory):
-            if name.endswith(".tmp"):
+            if name in (_PREPARED_NAME, _FIRST_PREPARED_NAME):  # other programs may use the directory too
                 self._files.remove(self.directory / name)
 
     def _prepare_write(self) -> None:

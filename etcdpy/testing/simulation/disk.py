@@ -233,6 +233,13 @@ class SimDisk:
             node.durable[part] = child
             node = child
 
+    def is_directory(self, path: Path) -> bool:
+        try:
+            self._directory(path)
+        except FileNotFoundError:
+            return False
+        return True
+
     def list_directory(self, path: Path) -> list[str]:
         try:
             return sorted(self._directory(path).names)

@@ -41,3 +41,13 @@ def test_status_needs_less_memory_than_the_keys(utl, monkeypatch):
         tracemalloc.stop()
     assert json.loads(output)["totalKey"] == 500
     assert peak_bytes < 5_000_000
+
+
+def test_keys_are_counted_without_a_temporary_directory(monkeypatch):
+    monkeypatch.setattr(live_keys, "KEYS_MAX", 1)
+    monkeypatch.setattr("tempfile.tempdir", None)
+    monkeypatch.setattr("tempfile._candidate_tempdir_list", list)
+    with closing(live_keys.LiveKeys()) as keys:
+        for key in (b"a", b"b", b"c", b"a"):
+            keys.add(key)
+        assert len(keys) == 3

@@ -36,6 +36,9 @@ if TYPE_CHECKING:
 _WRITERS: Final = {"simple": write_text, "json": write_json}
 _SCRATCH_CACHE_KIB: Final = 32 << 10
 
+# A longer report waits in the new directory, because the machine may have no temporary one.
+REPORT_MEMORY_BYTES = 1 << 20
+
 
 def salvage(arguments: Sequence[str], options: Options) -> None:
     """Create a new single-member cluster from a damaged data directory, and print what is lost."""
@@ -56,7 +59,9 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
     root_hash = _read_root_password(options.text("root-password-file"))
     # The report is printed only when the directory is complete, and the scratch database is gone by then.
     with (
-        tempfile.TemporaryFile("w+", encoding="utf-8") as output,
+        tempfile.SpooledTemporaryFile(
+            REPORT_MEMORY_BYTES, "w+", encoding="utf-8", dir=str(target.data_dir)
+        ) as output,
         lock_for_reading(source, options.seconds("timeout")),
     ):
         with (

@@ -1,0 +1,95 @@
+"""Replaces an open database file with its open copy, so that a crash at any step loses nothing.
+
+Only a local file system renames over an open file atomically. An NFS client first moves that file to a hidden
+name. SMB and Windows drives refuse the rename, so there the file is moved aside first. Either way, a crash
+can leave the directory without a database. The copy therefore first gets a name which says that it is
+complete, and the next start finishes the replacement.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from etcdpy.foundation.fsync import sync_path
+from etcdpy.storage.backend.environment import Database, readers_of
+
+COMPLETE_SUFFIX: Final = ".defragmented"
+# Suffix of the file that a defragmentation is writing. No file that begins like it is needed after a restart.
+COPY_SUFFIX: Final = ".tmp"
+
+
+def replace_database(old: Database, copy: Path) -> None:
+    """Give a synced copy the name of `old`, which stays usable. The caller must sync the directory.
+
+    Raises:
+        OSError: `old` was not replaced. If it has lost its name, the next start uses the copy.
+    """
+    target, complete = old.path, _complete_path(old.path)
+    aside = None if can_rename_over_open(target) else _spent_path(target)
+    copy.rename(complete)
+    try:
+        sync_path(target.parent)
+        if aside is not None:
+            with suppress(FileNotFoundError):
+                readers_of(target).rename(readers_of(aside))
+            target.rename(aside)
+        readers_of(copy).rename(readers_of(target))
+        complete.rename(target)
+    except OSError:
+        with suppress(OSError):
+            if aside is not None and not target.exists():
+                aside.rename(target)
+                sync_path(target.parent)
+            if target.exists():
+                complete.rename(copy)
+        raise
+    old.moved_to = aside
+
+
+def can_rename_over_open(path: Path) -> bool:
+    """Return whether the file system of `path` lets a rename replace an open file.
+
+    This is tried with empty files, because Linux's SMB client deletes the target of a refused rename.
+    """
+    source, target = _spent_path(path), _spent_path(path)
+    try:
+        source.touch()
+        with target.open("xb"):
+            source.rename(target)
+    except OSError:
+        return False
+    finally:
+        for one in (source, target):
+            with suppress(OSError):
+                one.unlink()
+    return True
+
+
+def unplaced_copy(path: Path) -> Path | None:
+    """Return the file that holds the database, if a crash during its replacement has left none at `path`."""
+    complete = _complete_path(path)
+    return complete if not path.exists() and complete.exists() else None
+
+
+def finish_replacement(path: Path) -> None:
+    """Finish a replacement that has left no database. The caller must hold the data directory's lock."""
+    if (copy := unplaced_copy(path)) is not None:
+        copy.rename(path)
+        sync_path(path.parent)
+
+
+def remove_leftovers(path: Path) -> None:
+    """Remove the files that interrupted replacements have left beside a usable database."""
+    for one in (_complete_path(path), *path.parent.glob(f"{path.name}{COPY_SUFFIX}*")):
+        with suppress(OSError):
+            one.unlink()
+
+
+def _complete_path(path: Path) -> Path:
+    return path.parent / (path.name + COMPLETE_SUFFIX)
+
+
+def _spent_path(path: Path) -> Path:
+    """Return an unused name. A long read may keep an old file open during the next replacement."""
+    return path.with_name(f"{path.name}{COPY_SUFFIX}-{os.urandom(8).hex()}")
