@@ -14,6 +14,7 @@ Before any of this happens, old WAL segments are removed. `HistoryLimit` reserve
 
 from __future__ import annotations
 
+import mmap
 import sys
 from typing import TYPE_CHECKING
 
@@ -65,7 +66,7 @@ DELETE_KEYS_MIN = 100
 AMPLE_KEY_BYTES = 1000
 # Space needed to remove one record. LMDB copies up to two pages, and cannot reuse the old pages until several
 # flushes later.
-REMOVAL_BYTES = 8 * 4096
+REMOVAL_BYTES = 8 * mmap.PAGESIZE
 REMOVALS_MIN = 16
 # The WAL is trimmed if fewer than this many segments would fit in addition to a copy of the database.
 FREE_SEGMENTS_MIN = 2.5

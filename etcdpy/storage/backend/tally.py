@@ -119,9 +119,10 @@ class Tally:
 
     def _count_others(self, txn: Any, buckets: list[Any]) -> None:
         self._others_bytes = 0
+        first_page_bytes = int(txn.stat(buckets[_KEY])["psize"])  # 16 KiB on a Mac with Apple silicon
         for bucket in ETCD_BUCKETS:
             if bucket != _KEY:
-                self._others_bytes += max(table_bytes(txn, buckets[bucket]) - PAGE_BYTES, 0)
+                self._others_bytes += max(table_bytes(txn, buckets[bucket]) - first_page_bytes, 0)
         self.peak_bytes = max(self.peak_bytes, self.live_bytes)
 
 

@@ -24,7 +24,8 @@ def volume_of(directory: Path) -> Volume | None:
         device, stat = directory.stat().st_dev, os.statvfs(directory)
     except OSError:
         return None
-    if not stat.f_blocks:
+    # On macOS, the counts of older Pythons wrap at 32 bits, which a volume of several terabytes exceeds.
+    if not stat.f_blocks or stat.f_bavail > stat.f_blocks:
         return None
     return Volume(device, stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize)
 
