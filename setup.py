@@ -42,6 +42,9 @@ COMMANDS = frozenset({"bdist_wheel", "build", "build_ext", "install"})
 PURE = os.environ.get("ETCDPY_PURE", "")
 MUST_COMPILE = PURE == "0"
 PROBE = "#include <Python.h>\nint main(void) { return Py_IsInitialized(); }\n"
+# This file reads mypyc's C files, which any feature release may change. pip would hide the failure, and
+# install the slow build. Try `ETCDPY_PURE=0 pip install .` before raising the bound here and in `dev`.
+MYPY = "mypy>=2.5,<2.6"
 MYPY_FLAGS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent", "--no-error-summary")
 
 
@@ -219,7 +222,7 @@ def main() -> None:
     compiles = MUST_COMPILE or (PURE == "" and sys.platform != "win32" and can_compile())
     if not compiles or not is_building():
         setup(
-            setup_requires=["mypy>=2", "types-protobuf"] if compiles else [],
+            setup_requires=[MYPY, "types-protobuf"] if compiles else [],
             cmdclass={"build_ext": ParallelBuild, "clean_inplace": CleanInplace},
         )
         return
