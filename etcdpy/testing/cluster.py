@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Self
 
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.testing.ports import free_ports
+from etcdpy.testing.semaphores import remove_semaphores
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -261,6 +262,8 @@ class Cluster:
             process.kill()
             process.wait(STOP_SECONDS_MAX)
             raise MemberFailed(f"{member.name} ignored {which.name}:\n{member.log_tail()}") from None
+        finally:
+            remove_semaphores(self.directory / member.name)
 
     def stop(self) -> None:
         """Kill all members that are still running."""

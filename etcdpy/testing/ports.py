@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import random
 import socket
+import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -28,12 +29,14 @@ def free_ports(count: int) -> list[int]:
 def keep_reserved(ports: Sequence[int]) -> Iterator[Sequence[int]]:
     """Keep ports from `free_ports` reserved for the whole block, even while their server is stopped.
 
-    The ports stay bound, so `free_ports` skips them. A server can still listen on them, with SO_REUSEADDR on
-    Linux and with SO_REUSEPORT on other systems.
+    The ports stay bound, so `free_ports` skips them. A server can still listen on them with SO_REUSEADDR.
     """
+    # macOS neither accepts nor refuses a connection to a bound TCP port that does not listen, so clients of a
+    # stopped server would hang. The UDP port with the same number marks the reservation instead.
+    kind = socket.SOCK_STREAM if sys.platform == "linux" else socket.SOCK_DGRAM
     with contextlib.ExitStack() as stack:
         for port in ports:
-            holder = stack.enter_context(socket.socket())
+            holder = stack.enter_context(socket.socket(type=kind))
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             holder.bind(("127.0.0.1", port))
@@ -48,9 +51,10 @@ def _reserved_port() -> int:
     """
     while True:
         port = random.choice(PORTS)
-        with socket.socket() as listener:
+        with socket.socket() as listener, socket.socket(type=socket.SOCK_DGRAM) as marker:
             try:
                 listener.bind(("127.0.0.1", port))
+                marker.bind(("127.0.0.1", port))
             except OSError:
                 continue
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

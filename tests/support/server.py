@@ -11,6 +11,7 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from etcdpy.testing.cluster import READY_SECONDS_MAX, STOP_SECONDS_MAX, ClusterMember, MemberFailed
+from etcdpy.testing.semaphores import remove_semaphores
 from tests.support.forking import ForkingCluster
 from tests.support.waiting import eventually
 
@@ -124,6 +125,7 @@ class Server:
     def kill(self) -> None:
         """Send SIGKILL. This does nothing if the process has ended."""
         self._cluster.kill(self._member)
+        remove_semaphores(self.data_directory)
 
     def restart(self) -> Server:
         """Start again on the same directory and ports."""

@@ -1,0 +1,29 @@
+"""Removes the named semaphores of a killed member.
+
+On macOS, LMDB guards each database with two named semaphores, which only a clean close removes. The system
+has 10,000 names until its next boot, so a test suite that kills its servers would use them up.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.foundation.systems import c_library
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+# LMDB stores both names at the start of the database's reader table.
+_NAME: Final = re.compile(rb"/MDB[rw][!-~]+")
+
+
+def remove_semaphores(data_dir: Path) -> None:
+    """Remove the semaphores of a member that has exited. Its next start creates new ones."""
+    if sys.platform != "linux":
+        for table in data_dir.glob("member/snap/*-lock"):
+            with suppress(OSError):
+                for name in _NAME.findall(table.read_bytes()):
+                    c_library().sem_unlink(name)
