@@ -116,7 +116,8 @@ class KernelSync:
 def open_kernel_sync(add_reader: AddReader, remove_reader: RemoveReader) -> KernelSync | None:
     """Return a `KernelSync`, or None if the system does not support AIO."""
     numbers = _SYSCALLS.get(platform.machine()) if sys.platform == "linux" else None
-    if numbers is None:
+    # `machine` describes the kernel. For a 32-bit Python on it, the same numbers mean other calls.
+    if numbers is None or ctypes.sizeof(ctypes.c_void_p) != 8:
         return None
     context = ctypes.c_ulong(0)
     if _syscall(numbers.setup, ctypes.c_uint(1), ctypes.byref(context)) != 0:

@@ -4,6 +4,7 @@ py-lmdb supports neither call and does not expose the map's address, which is re
 """
 
 import ctypes
+import errno
 import mmap
 import os
 from pathlib import Path
@@ -49,6 +50,8 @@ class Mapping:
         """
         if size_bytes <= self._locked_bytes:
             return
+        if not hasattr(self._libc, "mlock2"):
+            raise OSError(errno.ENOSYS, f"cannot lock {self._path} in memory: that needs glibc 2.27 or later")
         start, length = self._start + self._locked_bytes, size_bytes - self._locked_bytes
         if self._libc.mlock2(ctypes.c_void_p(start), ctypes.c_size_t(length), MLOCK_ONFAULT):
             number = ctypes.get_errno()
