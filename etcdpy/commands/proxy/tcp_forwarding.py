@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -161,7 +162,8 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         self.has_ended = False
-        enable_keepalive(transport.get_extra_info("socket"))
+        with suppress(OSError):  # macOS refuses options for a connection that was already reset
+            enable_keepalive(transport.get_extra_info("socket"))
 
     def data_received(self, data: bytes) -> None:
         self._forward(data)
