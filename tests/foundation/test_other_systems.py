@@ -3,17 +3,22 @@
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
 
 from etcdpy.client import Client
-from tests.support.programs import Kind, clean_environment
+from tests.support.programs import Kind, clean_environment, reference_program
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.skipif(sys.platform != "linux", reason="the imitations translate to the calls of Linux"),
+]
 
-SIMULATE = (sys.executable, str(Path(__file__).parents[1] / "support" / "other_systems.py"))
+ROOT = Path(__file__).parents[2]
+SIMULATE = (sys.executable, str(ROOT / "tests" / "support" / "other_systems.py"))
 PROGRAM = """
 import asyncio, importlib, pkgutil, sys
 import etcdpy.client, etcdpy.commands.ctl, etcdpy.api.peer.srv_discovery, etcdpy.testing.pytest_plugin
@@ -35,6 +40,26 @@ for command in (["snapshot", "save", "db"], ["lock", "a", "true"], ["endpoint", 
     assert main([f"--endpoints={sys.argv[1]}", *command]) == 0
 assert main([f"--endpoints={sys.argv[1]}", "--dial-timeout=30s", "doctor"]) < 2
 """
+DARWIN_CALLS = """
+import select, socket, struct, subprocess, sys, types
+from etcdpy.commands.proxy.tcp_forwarding import _Connection
+from etcdpy.config.process import raise_descriptor_limit
+from etcdpy.server.process.descriptors import descriptors_max
+
+assert subprocess.check_output([sys.executable, "-c", "import sys; print(sys.platform)"]) == b"darwin\\n"
+
+raise_descriptor_limit()
+assert 256 < descriptors_max() <= 10_240
+
+with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_connection(listener.getsockname()) as client:
+        reset, _ = listener.accept()
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    select.select([reset], [], [])
+    _Connection().connection_made(types.SimpleNamespace(get_extra_info=lambda _: reset))
+"""
+# The length of /private/var/folders/xx/.../T, a user's temporary directory on macOS.
+TEMPORARY_PATH_BYTES = 56
 
 
 @pytest.fixture(scope="module")
@@ -60,6 +85,29 @@ def test_member_on_macos_keeps_its_data(server):
     assert '"level":"error"' not in server.log
     with Client(server.restart().endpoint) as client:
         assert client.get("kept").value == b"1"
+
+
+def test_macos_caps_descriptors_and_refuses_options_after_a_reset(tmp_path):
+    (tmp_path / "program.py").write_text(DARWIN_CALLS)
+    done = run("darwin", "program", directory=tmp_path)
+    assert done.returncode == 0, done.stderr.decode()
+
+
+@pytest.mark.external
+def test_member_on_macos_serves_etcdctl(server):
+    etcdctl = [reference_program("etcdctl"), f"--endpoints={server.endpoint}", "--command-timeout=1m"]
+    for command, output in (("put greeting hello", b"OK\n"), ("get greeting", b"greeting\nhello\n")):
+        assert subprocess.check_output([*etcdctl, *command.split()], env=clean_environment()) == output
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_tests_of_the_readme_pass_on_macos():
+    with tempfile.TemporaryDirectory() as short:
+        temporary = Path(f"{short}/T".ljust(TEMPORARY_PATH_BYTES, "T"))
+        temporary.mkdir()
+        command = [*SIMULATE, "darwin", "pytest", "-n", "auto", "--dist", "loadfile", "--tb=short"]
+        subprocess.run(command, cwd=ROOT, env=clean_environment(TMPDIR=str(temporary)), check=True)
 
 
 @pytest.mark.parametrize("system", ["win32", pytest.param("darwin", marks=pytest.mark.slow)])

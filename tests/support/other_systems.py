@@ -2,26 +2,33 @@
 
 The modules, functions, signals and files that the system lacks are removed. Libraries are imported before,
 because they would load their own code for that system. Kernel and file system remain those of Linux.
+For macOS, `macos/darwin_calls.py` also changes the calls that differ there, and child processes take part.
 """
 
 import asyncio
 import errno
 import importlib
 import os
-import resource
 import runpy
+import shutil
+import subprocess
 import sys
+import sysconfig
+import tempfile
+from pathlib import Path
 
-LIBRARIES = ("ctypes", "getpass", "grpc", "ssl", "subprocess", "tempfile", "urllib.request")
+MACOS = Path(__file__).resolve().parent / "macos"
+LIBRARIES = ("ctypes", "getpass", "grpc", "ssl", "urllib.request")
 MORE_LIBRARIES = {"win32": ("dns.asyncresolver", "lmdb"), "darwin": ("lmdb", "uvloop")}
 ONLY_LINUX = {
     "os": "copy_file_range eventfd fdatasync memfd_create O_DIRECT O_TMPFILE pidfd_open pipe2 posix_fadvise "
     "posix_fallocate sched_getaffinity sched_setaffinity splice",
-    "fcntl": "F_OFD_SETLK F_SETPIPE_SZ",
-    "mmap": "MADV_HUGEPAGE MAP_POPULATE",
+    "fcntl": "F_GETPIPE_SZ F_GETSIG F_NOTIFY F_SETPIPE_SZ F_SETSIG",
+    "mmap": "MADV_HUGEPAGE MADV_REMOVE MAP_POPULATE",
     "resource": "prlimit RUSAGE_THREAD",
-    "socket": "TCP_CORK TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
-    "time": "CLOCK_BOOTTIME",
+    "signal": "pidfd_send_signal SIGRTMIN sigtimedwait sigwaitinfo",
+    "socket": "AF_NETLINK SO_PEERCRED TCP_CORK TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
+    "time": "CLOCK_BOOTTIME pthread_getcpuclockid",
 }
 ONLY_UNIX = {
     "os": "fchmod fchown fork getegid geteuid getgid getuid killpg O_CLOEXEC O_DIRECTORY O_NONBLOCK pread "
@@ -45,35 +52,35 @@ def hide_linux_files(event, arguments):
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), arguments[0])
 
 
-def limit_descriptors_like_macos():
-    """The hard limit is infinite there, but the kernel refuses a soft limit above 10240."""
-    get, put = resource.getrlimit, resource.setrlimit
-    put(resource.RLIMIT_NOFILE, (256, get(resource.RLIMIT_NOFILE)[1]))
+def include_children():
+    """Let each Python that this process starts imitate macOS too, whatever environment it is given."""
+    start = subprocess.Popen.__init__
 
-    def getrlimit(which):
-        return (get(which)[0], resource.RLIM_INFINITY) if which == resource.RLIMIT_NOFILE else get(which)
+    def start_on_macos(process, *arguments, env=None, **options):
+        env = dict(os.environ if env is None else env)
+        env["PYTHONPATH"] = os.pathsep.join(filter(None, (str(MACOS), env.get("PYTHONPATH"))))
+        start(process, *arguments, env=env, **options)
 
-    def setrlimit(which, limits):
-        if not 0 <= limits[0] <= 10_240:
-            raise ValueError("current limit exceeds maximum limit")
-        put(which, (min(limits[0], get(which)[1]), get(which)[1]))
-
-    resource.getrlimit, resource.setrlimit = getrlimit, setrlimit
+    subprocess.Popen.__init__ = start_on_macos
 
 
 def simulate(system):
+    remove(ONLY_LINUX)
+    os.process_cpu_count = os.cpu_count  # Linux's version, since Python 3.13, calls sched_getaffinity
     for name in (*LIBRARIES, *MORE_LIBRARIES[system]):
         importlib.import_module(name)
     asyncio.new_event_loop().close()  # since Python 3.14, the first loop imports the system's own code
-    remove(ONLY_LINUX)
-    os.process_cpu_count = os.cpu_count  # Linux's version, since Python 3.13, calls sched_getaffinity
+    sysconfig.get_config_vars()  # they are in a module that is named after the system
+    tempfile._O_TMPFILE_WORKS = shutil._USE_CP_COPY_FILE_RANGE = False
     if system == "win32":
         remove(ONLY_UNIX)
         sys.modules.update(dict.fromkeys(UNIX_MODULES))
         for stream in (sys.stdin, sys.stdout):
             stream.reconfigure(encoding="cp1252", newline="\r\n" if stream is sys.stdout else None)
     else:
-        limit_descriptors_like_macos()
+        os.environ["ETCDPY_PURE"] = "1"  # compiled code has its platform built in
+        runpy.run_path(str(MACOS / "darwin_calls.py"))["install"]()
+        include_children()
     sys.addaudithook(hide_linux_files)
     sys.platform = system
 
