@@ -13,6 +13,7 @@ import os
 import resource
 import signal
 import sys
+import tempfile
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -65,6 +66,13 @@ def patient_handshakes() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
         yield
+
+
+@pytest.fixture
+def socket_dir() -> Iterator[Path]:
+    """A directory for unix sockets. Their paths have at most 103 bytes on macOS, and `tmp_path` is longer."""
+    with tempfile.TemporaryDirectory() as directory:
+        yield Path(directory)
 
 
 @pytest.fixture

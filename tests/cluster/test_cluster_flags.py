@@ -35,10 +35,10 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
 
 
-def test_members_communicate_over_unix_sockets(tmp_path: Path) -> None:
+def test_members_communicate_over_unix_sockets(tmp_path: Path, socket_dir: Path) -> None:
     async def scenario() -> None:
         configs = configurations(tmp_path, 2)
-        urls = [Url(f"unix://{tmp_path}/{config.name}") for config in configs]
+        urls = [Url(f"unix://{socket_dir}/{config.name}") for config in configs]
         for config, url in zip(configs, urls, strict=True):
             config.listen_peer_urls = config.initial_advertise_peer_urls = (url,)
             config.initial_cluster = f"m0={urls[0]},m1={urls[1]}"

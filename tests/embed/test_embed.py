@@ -81,9 +81,9 @@ def test_two_members_in_one_process_are_independent() -> None:
     asyncio.run(scenario())
 
 
-def test_members_reach_each_other_over_unix_sockets(tmp_path: Path) -> None:
+def test_members_reach_each_other_over_unix_sockets(tmp_path: Path, socket_dir: Path) -> None:
     names = ("a", "b", "c")
-    urls = {name: Url(f"unix://{tmp_path}/{name}.sock") for name in names}
+    urls = {name: Url(f"unix://{socket_dir}/{name}.sock") for name in names}
 
     def settings(name: str) -> Config:
         config = Config.for_test(tmp_path / name)
@@ -100,9 +100,9 @@ def test_members_reach_each_other_over_unix_sockets(tmp_path: Path) -> None:
                     await client.put("k", server.config.name)
             await servers[0].stop()
             # A kill leaves the socket file behind. After a stop, that depends on the version of Python.
-            (tmp_path / "a.sock").unlink(missing_ok=True)
+            (socket_dir / "a.sock").unlink(missing_ok=True)
             with socket.socket(socket.AF_UNIX) as leftover:
-                leftover.bind(str(tmp_path / "a.sock"))
+                leftover.bind(str(socket_dir / "a.sock"))
             servers[0] = await embed.start(settings("a"), Logger.silent())
             async with AsyncClient(servers[0].client_urls) as client:
                 response = await client.get("k")

@@ -85,7 +85,7 @@ def test_connections_of_concurrent_requests_are_used_again() -> None:
     asyncio.run(scenario())
 
 
-def test_url_that_has_failed_is_tried_last(tmp_path) -> None:
+def test_url_that_has_failed_is_tried_last(socket_dir) -> None:
     async def scenario() -> None:
         async def answer(request):
             return web.Response(body=b"found")
@@ -96,7 +96,7 @@ def test_url_that_has_failed_is_tried_last(tmp_path) -> None:
 
         async with RawTestServer(answer) as server:
             client, asked = HttpClient(), []
-            dead, live = f"unix://{tmp_path}/none", f"http://127.0.0.1:{server.port}"
+            dead, live = f"unix://{socket_dir}/none", f"http://127.0.0.1:{server.port}"
             for _ in range(2):
                 assert await try_urls(client, (dead, live), ask, lambda status, body: body) == b"found"
             await client.close()

@@ -36,6 +36,7 @@ from etcdpy.testing.simulation.disk import SimDisk
 from tests.api.rpc.listening import LogRecorder
 from tests.api.rpc.listening import Peer as RawPeer
 from tests.net.http1.serving import get
+from tests.support.loopback import needs_more_addresses
 from tests.support.streams import StreamServer
 from tests.support.waiting import wait_until
 
@@ -694,6 +695,7 @@ def test_peer_that_disconnects_during_a_response_is_not_logged_as_an_error() -> 
     run(scenario)
 
 
+@needs_more_addresses
 def test_local_address_is_the_source_of_connections() -> None:
     """The feature gate SetMemberLocalAddr sets it."""
 

@@ -158,8 +158,8 @@ async def test_http2_without_tls_serves_only_grpc(tmp_path: Path) -> None:
 
 
 @on_both_loops
-async def test_all_listeners_serve_grpc_and_http1(tmp_path: Path) -> None:
-    path = tmp_path / "client.sock"
+async def test_all_listeners_serve_grpc_and_http1(tmp_path: Path, socket_dir: Path) -> None:
+    path = socket_dir / "client.sock"
     path.touch()  # a killed process leaves its socket behind
     urls = (f"unix://{path}", "http://127.0.0.1:0", "http://localhost:0", "http://[::1]:0")
     async with client_port(tmp_path, *urls) as listeners:

@@ -104,8 +104,10 @@ async def test_grpc_and_http1_are_served_over_tls(
 
 
 @on_both_loops
-async def test_unix_sockets_can_use_tls(tmp_path: Path, authority: Authority, server: Identity) -> None:
-    url = f"unixs://{tmp_path}/secure.sock"
+async def test_unix_sockets_can_use_tls(
+    tmp_path: Path, socket_dir: Path, authority: Authority, server: Identity
+) -> None:
+    url = f"unixs://{socket_dir}/secure.sock"
     async with client_port(tmp_path, url, **tls_settings(server)):
         assert await grpc_status(url, authority.trust(alpn=["h2"])) == 0
 
@@ -127,10 +129,10 @@ async def test_http_and_https_urls_may_have_different_addresses(
 @on_both_loops
 @pytest.mark.parametrize("address", ["127.0.0.1", "unix"])
 async def test_http_and_https_urls_may_have_the_same_address(
-    tmp_path: Path, authority: Authority, server: Identity, address: str
+    tmp_path: Path, socket_dir: Path, authority: Authority, server: Identity, address: str
 ) -> None:
     if address == "unix":
-        plain, secure = f"unix://{tmp_path}/both.sock", f"unixs://{tmp_path}/both.sock"
+        plain, secure = f"unix://{socket_dir}/both.sock", f"unixs://{socket_dir}/both.sock"
     else:
         (port,) = free_ports(1)
         plain, secure = f"http://{address}:{port}", f"https://{address}:{port}"

@@ -94,9 +94,9 @@ def test_only_a_get_is_repeated_when_its_response_is_lost(method: str, copies: i
 
 
 @on_both_loops
-async def test_request_over_unix_socket(tmp_path: Path) -> None:
+async def test_request_over_unix_socket(socket_dir: Path) -> None:
     async with serving(echo) as server:
-        path = str(tmp_path / "socket")
+        path = str(socket_dir / "socket")
         listener = await asyncio.get_running_loop().create_unix_server(server.http, path)
         client = HttpClient()
         response = await client.request("GET", f"unix://{path}", "/a", seconds=SECONDS)
@@ -148,7 +148,7 @@ def test_response_may_end_with_the_connection_or_follow_a_continue() -> None:
 
 
 @on_both_loops
-async def test_timeout_and_refused_connection_raise(tmp_path: Path) -> None:
+async def test_timeout_and_refused_connection_raise(socket_dir: Path) -> None:
     client = HttpClient()
     server = FixedResponseServer(b"", is_closed=False)
     url = await server.start()
@@ -159,7 +159,7 @@ async def test_timeout_and_refused_connection_raise(tmp_path: Path) -> None:
     with pytest.raises(ConnectionError, match=f"^dial tcp {address}: connect: connection refused$"):
         await client.request("GET", url, "/", seconds=SECONDS)
     with pytest.raises(ConnectionError, match=r"^dial unix .*: connect: no such file or directory$"):
-        await client.request("GET", f"unix://{tmp_path}/none", "/", seconds=SECONDS)
+        await client.request("GET", f"unix://{socket_dir}/none", "/", seconds=SECONDS)
     await client.close()
 
 

@@ -10,6 +10,7 @@ import pytest
 from etcdpy.net.http1.listening import close_listeners, existing_addresses
 from etcdpy.net.http1.messages import Request, Response
 from etcdpy.net.http1.server import HttpServer
+from tests.support.loopback import needs_more_addresses
 
 SECONDS_MAX = 5
 
@@ -46,7 +47,9 @@ def test_connection_accepted_while_the_listener_closes_is_closed(iterations: int
     ("addresses", "existing"),
     [
         (["127.0.0.1"], ["name"]),
-        (["203.0.113.1", "127.0.0.1", "127.0.0.2"], ["127.0.0.1", "127.0.0.2"]),
+        pytest.param(
+            ["203.0.113.1", "127.0.0.1", "127.0.0.2"], ["127.0.0.1", "127.0.0.2"], marks=needs_more_addresses
+        ),
         (["203.0.113.1", "203.0.113.2"], ["name"]),
     ],
 )

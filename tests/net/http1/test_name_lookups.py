@@ -13,6 +13,7 @@ from etcdpy.net.http1.name_lookups import find_addresses
 from tests.api.rpc.listening import on_both_loops
 from tests.net.http1.serving import serving
 from tests.net.http1.test_client import SECONDS, echo
+from tests.support.loopback import needs_more_addresses
 
 
 @contextmanager
@@ -33,6 +34,7 @@ def resolver():
             repaired.set()
 
 
+@needs_more_addresses
 @on_both_loops
 async def test_a_name_that_hangs_delays_no_other() -> None:
     async with serving(echo) as server:

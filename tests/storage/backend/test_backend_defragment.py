@@ -95,8 +95,9 @@ def test_an_open_view_keeps_the_old_file_open(tmp_path: Path) -> None:
 def test_pages_that_are_nearly_empty_are_merged(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "db")
     rng = random.Random(1)
+    value = b"x" * (backend.database.page_bytes * 100 // 4096)  # pages have 16 KiB on Apple silicon
     for number in range(20_000):
-        backend.put(Bucket.KEY, b"%08d" % number, b"x" * 100)
+        backend.put(Bucket.KEY, b"%08d" % number, value)
     backend.flush_sync()
     full = backend.size_bytes
     for number in rng.sample(range(20_000), 18_000):
