@@ -38,8 +38,9 @@ def test_function_of_every_command_exists(command: Command) -> None:
 def test_version_does_not_import_large_modules() -> None:
     """Imports dominate the run time of short commands."""
     code = (
-        "import sys; from etcdpy.commands.ctl.main import main; code = main(['version']); "
-        "sys.stderr.write(' '.join(sorted(sys.modules))); sys.exit(code)"
+        "import sys; before = set(sys.modules); "  # the imitation of macOS loads libraries in advance
+        "from etcdpy.commands.ctl.main import main; code = main(['version']); "
+        "sys.stderr.write(' '.join(set(sys.modules) - before)); sys.exit(code)"
     )
     done = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, timeout=30, check=True
