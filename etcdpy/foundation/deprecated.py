@@ -2,7 +2,7 @@
 
 `ALIASES` defines all of them, and `docs/operate/upgrade.md` documents them. Each module listed in `ALIASES`
 ends with `add_aliases(__name__)`. The aliases are added at run time, so type checkers and editors do not
-offer them.
+offer them. The old paths of whole modules are in `moved_modules`.
 """
 
 from __future__ import annotations
@@ -15,15 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
-
-# Modules that have moved. The old file only calls `add_aliases`.
-MOVED: Final[Mapping[str, str]] = {
-    "etcdpy.client.values": "etcdpy.client.results",
-    "etcdpy.client.watch_hub": "etcdpy.client.results",
-    "etcdpy.server.config": "etcdpy.config.settings",
-    "etcdpy.server.config_kinds": "etcdpy.config.value_types",
-    "etcdpy.server.log": "etcdpy.config.logs.logger",
-}
 
 # For each module, maps an old `name`, `Class.attribute` or `Class.method(old arguments)` to its new name in
 # the same module or class. If the change is more than a rename, the value is a pair: the advice for users and
@@ -116,14 +107,6 @@ def _module_attribute(module_name: str, name: str) -> object:
         alias = _Alias(f"{module_name}.{name}", new)
         alias.warn()
         return alias.adapter() or getattr(sys.modules[module_name], alias.new)
-    if module_name in MOVED:
-        moved = vars(import_module(MOVED[module_name]))
-        public = [one for one in moved if not one.startswith("_")]
-        if name == "__all__":
-            return public
-        if name in public:
-            _Alias(f"{module_name}.{name}", f"{MOVED[module_name]}.{name}").warn()
-            return moved[name]
     raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
 
 

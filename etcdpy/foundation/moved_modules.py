@@ -1,13 +1,14 @@
 """Keeps modules importable under the paths that they had in earlier releases.
 
 An old path yields the same module object as the new one, with a DeprecationWarning. `python -m` accepts an
-old path without a warning.
+old path without a warning. The paths in `WARNS_ON_USE` warn when a name is read instead of at the import.
 """
 
 from __future__ import annotations
 
 import sys
 import warnings
+from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
@@ -21,8 +22,17 @@ def _into(package: str, names: str, old_package: str = "etcdpy") -> dict[str, st
     return {f"{old_package}.{name}": f"{old_package}.{package}.{name}" for name in names.split()}
 
 
+# Releases have promised that a bare `import` of these paths does not warn. Add new moves to `MOVED` instead.
+WARNS_ON_USE: Final = {
+    "etcdpy.client.values": "etcdpy.client.results",
+    "etcdpy.client.watch_hub": "etcdpy.client.results",
+    "etcdpy.server.config": "etcdpy.config.settings",
+    "etcdpy.server.config_kinds": "etcdpy.config.value_types",
+    "etcdpy.server.log": "etcdpy.config.logs.logger",
+}
 # Maps old paths to new paths. A package's entry also covers its modules, unless they have their own entries.
 MOVED: Final = {
+    **WARNS_ON_USE,
     **_into("commands", "cli commandline config_check container ctl proxy utl"),
     **_into("operations", "backup console doctor join tracing"),
     **_into("api", "peer rpc v2"),
@@ -107,6 +117,7 @@ class OldPaths:
             return None
         spec = ModuleSpec(name, cls, origin=moved.origin)  # type: ignore[arg-type]  # a class as loader
         spec.submodule_search_locations = moved.submodule_search_locations
+        spec.has_location = moved.has_location
         return spec
 
     @staticmethod
@@ -115,8 +126,11 @@ class OldPaths:
 
     @classmethod
     def exec_module(cls, placeholder: ModuleType) -> None:
-        """Replace the placeholder with the real module."""
+        """Replace the placeholder with the real module, or make it forward to that module."""
         old, new = placeholder.__name__, str(new_path(placeholder.__name__))
+        if old in WARNS_ON_USE:
+            vars(placeholder)["__getattr__"] = partial(_forward_attribute, old, new)
+            return
         cls.install()  # pytest, for example, may have put its own finder first in the meantime
         level, frame = 2, sys._getframe(1)
         while frame.f_globals.get("__name__", "").partition(".")[0] == "importlib" and frame.f_back:
@@ -131,3 +145,14 @@ class OldPaths:
         """Return the code for `python -m`."""
         spec: Any = find_spec(str(new_path(name)))
         return spec.loader.get_code(spec.name)  # type: ignore[no-any-return]
+
+
+def _forward_attribute(old: str, new: str, name: str) -> object:
+    """Return a public name of the module `new` with a warning (the module-level `__getattr__` of PEP 562)."""
+    public = {key: value for key, value in vars(import_module(new)).items() if not key.startswith("_")}
+    if name == "__all__":
+        return list(public)
+    if name not in public:
+        raise AttributeError(f"module {old!r} has no attribute {name!r}")
+    warnings.warn(f"{old}.{name} is deprecated; use {new}.{name}", DeprecationWarning, stacklevel=2)
+    return public[name]

@@ -19,8 +19,6 @@ The layers, from the top; each imports only those below it:
     apply/          applies one entry to the state
     base/           errors, proposals, the scheduler, and the interfaces to the system and to peers
 
-`config`, `config_kinds` and `log` only keep deprecated names importable.
-
 Dependencies go one way: `RaftLoop` calls the tasks, and the tasks use `Member` or its parts. `Member` does
 not refer back to either. `Runtime` creates them all. The invariants are:
 

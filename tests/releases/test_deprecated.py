@@ -22,6 +22,7 @@ from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.config.logs.logger import Level
 from etcdpy.foundation import deprecated
+from etcdpy.foundation.moved_modules import WARNS_ON_USE
 from etcdpy.testing import firewall, namespaces
 from etcdpy.testing.cluster import ClusterMember
 from etcdpy.testing.firewall import CountedRule, Firewall, NetworkHost, Partition, Rule
@@ -69,12 +70,6 @@ def test_old_name_is_the_new_object(module: str, old: str, new: type) -> None:
         assert getattr(import_module(module), old) is new
     assert old not in dir(import_module(module))
     assert not hasattr(import_module(module), "missing")
-
-
-def test_import_statement_warns_at_its_line() -> None:
-    with warns("etcdpy.config.settings.Config"):
-        from etcdpy.server.config import Config
-    assert Config is embed.Config
 
 
 def test_renamed_methods(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -240,4 +235,4 @@ def test_help_and_completions_omit_old_commands(etcdpyctl, line: str) -> None:
 
 def test_the_docs_list_every_deprecated_name() -> None:
     names = [old.replace(".__init__", "") for aliases in deprecated.ALIASES.values() for old in aliases]
-    assert [name for name in (*names, *deprecated.MOVED) if f"`{name}`" not in UPGRADING.read_text()] == []
+    assert [name for name in (*names, *WARNS_ON_USE) if f"`{name}`" not in UPGRADING.read_text()] == []

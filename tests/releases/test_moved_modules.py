@@ -19,7 +19,7 @@ PICKLES = dict(line.split() for line in (RELEASE / "pickles.txt").read_text().sp
 
 IMPORT_ALL = """
 import importlib, sys, warnings
-from etcdpy.foundation.moved_modules import new_path
+from etcdpy.foundation.moved_modules import WARNS_ON_USE, new_path
 
 for old in sys.argv[1:]:
     with warnings.catch_warnings(record=True) as caught:
@@ -29,11 +29,12 @@ for old in sys.argv[1:]:
         except ModuleNotFoundError:
             print(old)
             continue
-    new = new_path(old)
+    new = None if old in WARNS_ON_USE else new_path(old)
     assert module is sys.modules[new or old] and module.__name__ == module.__spec__.name == (new or old), old
     found = [(str(one.message), one.filename) for one in caught]
     assert found == ([(f"{old} is deprecated; use {new}", "<string>")] if new else []), (old, found)
-files = {id(one): one.__file__ for name, one in sys.modules.items() if name.startswith("etcdpy.")}
+loaded = [one for name, one in sys.modules.items() if name.startswith("etcdpy.") and name not in WARNS_ON_USE]
+files = {id(one): one.__file__ for one in loaded}
 assert len(set(files.values())) == len(files), "a module was loaded twice"
 """
 
@@ -55,13 +56,17 @@ def test_all_forms_of_the_import_statement():
 import etcdpy.mvcc.store, etcdpy.client.lock
 from etcdpy import wal
 from etcdpy.client import semaphore
+from etcdpy.server.config import *
 from etcdpy.http2.engine import Engine
 import etcdpy.net.http2.engine
 assert etcdpy.mvcc.store is etcdpy.state.mvcc.store and wal is etcdpy.storage.wal
 assert etcdpy.client.lock.Lock is etcdpy.client.Lock and semaphore.Semaphore is etcdpy.client.Semaphore
+assert Config is etcdpy.config.settings.Config
 assert Engine is etcdpy.net.http2.engine.Engine
 """
-    assert "<string>:3: DeprecationWarning: etcdpy.wal is deprecated" in python("-c", code).stderr
+    warnings = python("-c", code).stderr
+    assert "<string>:3: DeprecationWarning: etcdpy.wal is deprecated" in warnings
+    assert "<string>:5: DeprecationWarning: etcdpy.server.config.Config is deprecated" in warnings
 
 
 def test_each_module_imports_from_its_old_package():
