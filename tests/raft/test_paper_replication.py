@@ -294,17 +294,18 @@ def test_an_acknowledgement_covers_only_what_its_ready_saves() -> None:
     assert [e.index for e in ready.entries] == [3]
 
 
-def test_entries_replaced_while_they_were_saved_are_saved_again() -> None:
+@pytest.mark.parametrize("terms", [(2,), (2, 2), (2, 2, 2)], ids=["shorter", "as long", "longer"])
+def test_entries_replaced_while_they_were_saved_are_saved_again(terms: tuple[int, ...]) -> None:
     member = member_with(1, THREE)
     member.node.step(append(0, 0, 1, 1, 1, term=1))
     ready = member.node.ready()
     member.disk.save(ready)
-    member.node.step(append(1, 1, 2, term=2))
+    member.node.step(append(1, 1, *terms, term=2))
     member.node.advance(ready)
     second = member.node.ready()
-    assert [(e.index, e.term) for e in second.entries] == [(1, 1), (2, 2)]
+    assert [(e.index, e.term) for e in second.entries] == list(enumerate((1, *terms), 1))
     member.disk.save(second)
-    assert [e.term for e in member.disk.entries] == [1, 2]
+    assert [e.term for e in member.disk.entries] == [1, *terms]
 
 
 # ---- 5.3: repairing followers' logs, with hints by term
