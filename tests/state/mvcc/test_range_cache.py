@@ -1,31 +1,8 @@
-"""The range cache returns only valid responses and limits its size."""
+"""The range cache admits repeated requests and limits its size. `test_store_model` checks its responses."""
 
 from __future__ import annotations
 
-import tempfile
-from pathlib import Path
-
-from hypothesis import given, settings
-from hypothesis import strategies as st
-
 from etcdpy.state.mvcc.range_cache import CACHE_BYTES_MAX, CACHED_MAX, KEY_BYTES_MAX, SEEN_MAX, RangeCache
-from tests.state.mvcc.conftest import Disk
-from tests.support.groups import examples
-
-KEYS = st.sampled_from([b"a", b"a\0", b"b", b"c", b"\xff"])
-ENDS = st.sampled_from([b"", b"\0", b"a", b"a\0", b"b", b"c", b"d"])
-# Few, so that they repeat.
-NAMES = st.sampled_from(
-    [(b"a", b"\0", 0, False), (b"a", b"c", 2, True), (b"b", b"", 0, False), (b"b", b"a", 0, False)]
-)
-STEPS = st.lists(
-    st.one_of(
-        st.tuples(st.just("list"), NAMES),
-        st.tuples(st.just("put"), KEYS),
-        st.tuples(st.just("delete"), KEYS, ENDS),
-    ),
-    max_size=40,
-)
 
 
 def test_second_response_is_cached_until_a_key_in_its_range_changes() -> None:
@@ -45,34 +22,6 @@ def test_second_response_is_cached_until_a_key_in_its_range_changes() -> None:
     # The request is still known as a repeated one.
     cache.add(name, "third", 10)
     assert cache.get(name) == "third"
-
-
-@settings(deadline=None, max_examples=examples(60))
-@given(STEPS)
-def test_cached_response_equals_a_read(steps: list[tuple]) -> None:
-    with tempfile.TemporaryDirectory() as directory:
-        disk = Disk(Path(directory) / "db")
-        try:
-            for step in steps:
-                check_step(disk, step)
-        finally:
-            disk.backend.close()
-
-
-def check_step(disk: Disk, step: tuple) -> None:
-    store = disk.store
-    if step[0] == "put":
-        disk.put(step[1], b"v%d" % store.revision)
-    elif step[0] == "delete":
-        disk.delete(step[1], step[2])
-    else:
-        name = step[1]
-        result = store.range(name[0], name[1], limit=name[2], keys_only=name[3])
-        cached = store.range_cache.get(name)
-        if cached is None:
-            store.range_cache.add(name, (result.kvs, result.count), 100)
-        else:
-            assert cached == (result.kvs, result.count)
 
 
 def test_cache_limits_number_and_bytes_of_responses() -> None:

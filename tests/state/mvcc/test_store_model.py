@@ -2,24 +2,25 @@
 
 The machine writes, compacts, flushes and crashes. After a crash it opens the database again and replays the
 lost operations as the log would. Every revision that is not compacted must always read the same.
+A large write runs in steps. Until it ends, reads and cached lists must show none of its changes.
 """
 
+import random
+from collections.abc import Iterator
 from contextlib import closing
-from itertools import groupby
+from itertools import groupby, permutations
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import settings
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.state.mvcc import Compacted, FutureRevision, KeyMeta, Store
+from etcdpy.state.mvcc import Compacted, Event, FutureRevision, KeyMeta, Store, WriteTxn
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage.backend import Backend, Bucket
-from tests.support.groups import examples
+from tests.state.mvcc.conftest import Disk
+from tests.support.groups import sized
 from tests.support.model import StoreModel, is_in_range
 from tests.support.store_rows import comparable
 
@@ -38,48 +39,106 @@ KEY_LIST = [
     LONG * 25 + b"z",
 ]
 RANGE_END_LIST = [*KEY_LIST, b"", b"\x00", b"a\xff", LONG + b"\x01", LONG * 25]
-# Chosen by number, so that failures do not print the long ones. Half of the choices are two keys, because
-# only keys with a history have something to compact.
-KEYS = st.sampled_from([1, 1, 1, 1, 10, 10, *range(len(KEY_LIST))]).map(lambda number: KEY_LIST[number])
-RANGE_ENDS = st.integers(0, len(RANGE_END_LIST) - 1).map(lambda number: RANGE_END_LIST[number])
-LEASES = st.sampled_from([0, 0, 0, 5, -5])
-PUT_OP = st.tuples(st.just("put"), KEYS, st.binary(max_size=3), LEASES)
-DELETE_OP = st.tuples(st.just("delete"), KEYS, RANGE_ENDS)
+# Half of the choices are two keys, because only keys with a history have something to compact.
+KEYS = [*KEY_LIST, *[b"a"] * 4, *[KEY_LIST[-1]] * 2]
+LEASES = [0, 0, 0, 5, -5]
+# The lists that clients repeat: key, range end, limit and whether they omit the values.
+LISTS = [
+    (b"\x00", b"\x00", 0, False),
+    (b"a", b"b", 0, False),
+    (b"a\x00", b"l", 2, True),
+    (b"b", b"", 0, False),
+    (b"b", b"a", 0, False),
+    (b"l", b"\x00", 1, False),
+]
+# A write in steps drops its events when it has more than this many.
+ROWS_MAX = 3
 
 # Creating hundreds of databases on a busy disk takes minutes.
 MEMORY = next((path for path in ("/dev/shm",) if Path(path).is_dir()), None)
 
 
-class StoreMachine(RuleBasedStateMachine):
+@pytest.mark.sized
+@pytest.mark.parametrize("seed", range(sized(6, 200)))
+def test_store_equals_the_model(seed: int) -> None:
+    rng = random.Random(seed)
+    with closing(StoreMachine(rng, ROWS_MAX if seed % 3 else 1024)) as machine:
+        changes = [machine.write, machine.write, machine.delete_many, machine.compact]
+        changes += [machine.finish_compaction, machine.flush, machine.crash]
+        for _ in range(5):
+            for change in rng.sample(changes, len(changes)):
+                change()
+                machine.check_current_state()
+                machine.check_history()
+
+
+def test_digest_tells_different_histories_apart(disk: Disk) -> None:
+    """Members compare their digests, so each key, value and lease counts, and so does their order."""
+    disk.put(b"a")
+    disk.put(b"b")
+    disk.reopen()
+    operations = [("delete_key", b"a"), ("delete_key", b"b"), ("put", b"c", b"1"), ("put", b"d", b"1")]
+    txns = [*permutations(operations, 1), *permutations(operations, 2)]
+    txns += [[("put", b"c", b"2")], [("put", b"c", b"1", 5)]]
+    digests = set()
+    for writes in txns * 2:
+        txn = disk.crash().begin()
+        for name, *arguments in writes:
+            getattr(txn, name)(*arguments)
+        txn.end()
+        digests.add(disk.store.digest)
+    assert len(digests) == len(txns)
+
+
+class StoreMachine:
     """Random operations on one store."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, rng: random.Random, rows_max: int) -> None:
+        self.rng = rng
+        self.rows_max = rows_max
         self.directory = TemporaryDirectory(dir=MEMORY)
         self.path = Path(self.directory.name) / "db"
         self.log: list[tuple] = []
+        self.events: list[Event] = []
         self.model = StoreModel()
         self.open()
 
     def open(self) -> None:
         self.backend = Backend.open(self.path, map_bytes=1 << 28)
         # With two keys in a segment, counts cross all kinds of borders.
-        self.store = Store(self.backend, segment_keys_max=2)
+        self.store = Store(self.backend, segment_keys_max=2, rows_max=self.rows_max)
 
-    def teardown(self) -> None:
+    def close(self) -> None:
         self.backend.abandon()
         self.directory.cleanup()
 
     # Operations.
 
-    @rule(
-        txns=st.lists(st.lists(PUT_OP | PUT_OP | DELETE_OP, min_size=1, max_size=3), min_size=1, max_size=5)
-    )
-    def write(self, txns: list[list[tuple]]) -> None:
-        for operations in txns:
-            self.txn(operations)
+    def write(self) -> None:
+        for _ in range(self.rng.randint(1, 5)):
+            self.txn(self.operations(self.rng.randint(1, 3)), in_steps=self.rng.random() < 0.2)
 
-    def txn(self, operations: list[tuple]) -> None:
+    def delete_many(self) -> None:
+        """Create most keys, and delete more than `ROWS_MAX` of them in steps."""
+        keys = self.rng.sample(KEY_LIST, len(KEY_LIST) - 1)
+        self.txn([self.put_operation(key) for key in keys], in_steps=self.rng.random() < 0.3)
+        delete = ("delete", self.rng.choice(KEY_LIST[:4]), self.rng.choice([b"\x00", b"l"]))
+        self.txn([delete, *self.operations(self.rng.randint(0, 2))], in_steps=True)
+
+    def operations(self, count: int) -> list[tuple]:
+        rng = self.rng
+        return [
+            self.put_operation(key) if rng.random() < 0.6 else ("delete", key, self.range_end())
+            for key in rng.choices(KEYS, k=count)
+        ]
+
+    def put_operation(self, key: bytes) -> tuple:
+        return "put", key, self.rng.randbytes(self.rng.randint(0, 3)), self.rng.choice(LEASES)
+
+    def range_end(self) -> bytes:
+        return self.rng.choice(RANGE_END_LIST) if self.rng.random() < 0.7 else b""
+
+    def txn(self, operations: list[tuple], *, in_steps: bool) -> None:
         # A txn puts each key once and deletes none that it has put. The server refuses other ones.
         seen: set[bytes] = set()
         allowed = []
@@ -90,28 +149,65 @@ class StoreMachine(RuleBasedStateMachine):
             elif operation[0] == "delete" and not any(is_in_range(key, *operation[1:]) for key in seen):
                 allowed.append(operation)
         self.log.append(("txn", allowed))
-        events = self.apply_txn(allowed)
+        digest = self.store.digest
+        txn = self.apply_in_steps(allowed) if in_steps else self.apply_at_once(allowed)
+        events = txn.end()
+        self.backend.set_consistent(len(self.log), 1)
         before = self.model.revision
         for name, *arguments in allowed:
             getattr(self.model, name)(*arguments)
-        assert len(self.model.commit()) == len(events)
+        changed = [change.key for change in self.model.commit()]
+        assert txn.revision == self.model.revision
+        assert (self.store.digest != digest) == bool(changed)
+        if txn.has_dropped_events:
+            assert len(changed) > self.rows_max
+        else:
+            assert [event.key for event in events] == changed
+        spans = txn.key_spans()
+        assert all(any(first <= key <= last for first, last in spans) for key in changed)
         self.check_events(events, before)
+        self.events += events
+        self.check_cached_lists()
 
-    def apply_txn(self, operations: list[tuple]) -> list:
+    def apply_at_once(self, operations: list[tuple]) -> WriteTxn:
         txn = self.store.begin()
-        for operation in operations:
-            if operation[0] == "put":
-                txn.put(*operation[1:])
-                assert KeyValue.FromString(txn.get(operation[1])).value == operation[2]
+        compared = self.rng.choice(operations)[1]
+        assert txn.current_before_write(compared) == txn.current(compared) == self.store.current(compared)
+        for name, key, *arguments in operations:
+            if name == "put":
+                txn.put(key, *arguments)
+                assert KeyValue.FromString(txn.get(key)).value == arguments[0]
             else:
-                count = self.store.range(operation[1], operation[2], count_only=True).count
-                assert txn.delete_range(*operation[1:]) == count
-                assert self.store.range(operation[1], operation[2]).kvs == []
-        events = txn.end()
-        self.backend.set_consistent(len(self.log), 1)
-        return events
+                (range_end,) = arguments
+                count = self.store.range(key, range_end, count_only=True).count
+                assert (txn.delete_range(key, range_end) if range_end else txn.delete_key(key)) == count
+                assert self.store.range(key, range_end).kvs == []
+        return txn
 
-    def check_events(self, events: list, before: int) -> None:
+    def apply_in_steps(self, operations: list[tuple]) -> WriteTxn:
+        """Stage the writes as the server does, and read the public view between them."""
+        self.backend.flush()
+        txn = self.store.begin()
+        self.store.begin_staging()
+        for _ in self.steps(txn, operations):
+            if self.rng.random() < 0.4:
+                self.store.switch_view()
+                self.check_current_state()
+                self.store.switch_view()
+        self.store.end_staging()
+        return txn
+
+    def steps(self, txn: WriteTxn, operations: list[tuple]) -> Iterator[None]:
+        for name, *arguments in operations:
+            if name == "put":
+                txn.put(*arguments)
+                yield
+            else:
+                for key, previous in txn.deleting(*arguments, with_values=True):
+                    assert previous == (self.model.get(key).encode() if key else b"")
+                    yield
+
+    def check_events(self, events: list[Event], before: int) -> None:
         for event in events:
             key = KeyValue.FromString(event.kv).key
             old, new = self.model.get(key, before), self.model.get(key, before + 1)
@@ -122,27 +218,28 @@ class StoreMachine(RuleBasedStateMachine):
                 assert event.lease == new.lease
                 assert event.create == (new.create_revision == before + 1)
             previous = self.store.previous(event)
-            if not event.create and old is not None and self.model.compact_revision <= before:
-                assert previous == old.encode()
+            assert previous == self.store.held_previous(event) == (None if event.create else old.encode())
 
-    @rule(data=st.data(), steps=st.integers(0, 4))
-    def compact(self, data: st.DataObject, steps: int) -> None:
-        revision = data.draw(st.integers(self.model.compact_revision, self.model.revision + 1))
-        if revision > self.model.revision:
-            with pytest.raises(FutureRevision):
-                self.store.compact(revision)
-        elif revision <= self.model.compact_revision:
-            with pytest.raises(Compacted):
-                self.store.compact(revision)
-        else:
+    def compact(self) -> None:
+        with pytest.raises(FutureRevision):
+            self.store.compact(self.model.revision + 1)
+        with pytest.raises(Compacted):
+            self.store.compact(self.model.compact_revision)
+        revision = min(
+            self.rng.randint(self.model.compact_revision, self.model.revision + 2), self.model.revision
+        )
+        if revision > self.model.compact_revision:
             self.log.append(("compact", revision))
             self.store.compact(revision)
             self.backend.set_consistent(len(self.log), 1)
             self.model.compact_revision = revision
-            for _ in range(steps):
+            for event in self.events:
+                assert (self.store.previous(event) is None) == (
+                    event.create or event.mod_revision <= revision
+                )
+            for _ in range(self.rng.randint(0, 4)):
                 self.store.compactor.step(2)
 
-    @rule()
     def finish_compaction(self) -> None:
         while self.store.compactor.step(3):
             pass
@@ -151,11 +248,9 @@ class StoreMachine(RuleBasedStateMachine):
         assert dict(self.backend.items(Bucket.KEY)) == self.model.records()
         self.check_import()
 
-    @rule()
     def flush(self) -> None:
         self.backend.flush()
 
-    @rule()
     def crash(self) -> None:
         """Lose the open batch and replay its operations."""
         self.backend.abandon()
@@ -165,10 +260,10 @@ class StoreMachine(RuleBasedStateMachine):
         for entry in log[self.backend.consistent_index :]:
             self.log.append(entry)
             if entry[0] == "txn":
-                self.apply_txn(entry[1])
+                self.apply_at_once(entry[1]).end()
             else:
                 self.store.compact(entry[1])
-                self.backend.set_consistent(len(self.log), 1)
+            self.backend.set_consistent(len(self.log), 1)
 
     def check_import(self) -> None:
         """A store that is imported from the records equals this one."""
@@ -183,9 +278,41 @@ class StoreMachine(RuleBasedStateMachine):
 
     # Reads.
 
-    @rule(key=KEYS, range_end=RANGE_ENDS, limit=st.integers(0, 4), data=st.data())
-    def read(self, key: bytes, range_end: bytes, limit: int, data: st.DataObject) -> None:
-        revision = data.draw(st.integers(-1, self.model.revision))
+    def check_current_state(self) -> None:
+        store, live = self.store, self.model.range()
+        assert (store.revision, store.compact_revision) == (self.model.revision, self.model.compact_revision)
+        assert store.counts.total == len(live)
+        # Only the first segment may be empty.
+        assert store.counts.segments <= len(live) + 1
+        assert sorted(store.attached_leases()) == sorted((kv.lease, kv.key) for kv in live if kv.lease)
+        assert list(store.attached_keys(5)) == [kv.key for kv in live if kv.lease == 5]
+        self.read(self.rng.choice(KEYS), self.range_end(), self.rng.randint(0, 4), 0)
+        self.check_cached_lists()
+
+    def check_cached_lists(self) -> None:
+        """Request each list as the server does: from the cache, or else from the store into the cache."""
+        for request in LISTS:
+            key, range_end, limit, keys_only = request
+            response = self.store.range_cache.get(request)
+            if response is None:
+                response = self.store.range(key, range_end, limit=limit, keys_only=keys_only)
+                self.store.range_cache.add(request, response, 100)
+            live = self.model.range(key, range_end)
+            kvs = [(kv._replace(value=b"", lease=0) if keys_only else kv).encode() for kv in live]
+            assert (response.kvs, response.count) == (kvs[: limit or None], len(live)), request
+
+    def check_history(self) -> None:
+        rng, oldest, newest = self.rng, self.model.compact_revision, self.model.revision
+        for revision in (oldest - 1, oldest, rng.randint(oldest, newest)):
+            self.read(rng.choice(KEYS), self.range_end(), rng.randint(0, 4), revision)
+        with pytest.raises(FutureRevision):
+            self.store.range(b"a", revision=newest + 1)
+        self.read_one(rng.choice(KEYS))
+        self.versions(rng.choice(KEYS), rng.randint(1, 3))
+        self.watch()
+        self.hash()
+
+    def read(self, key: bytes, range_end: bytes, limit: int, revision: int) -> None:
         at = revision if revision > 0 else self.model.revision
         if at < self.model.compact_revision:
             with pytest.raises(Compacted):
@@ -197,7 +324,9 @@ class StoreMachine(RuleBasedStateMachine):
         assert result.kvs == [kv.encode() for kv in expected]
         request = RangeRequest(key=key, range_end=range_end, revision=revision, limit=limit, keys_only=True)
         with closing(self.store.open_range(request)) as reader:
-            metas = [meta for _, meta in reader.read_metas()]
+            metas = []
+            while not reader.at_end:
+                metas += [meta for _, meta in reader.read_metas()]
         assert metas == [
             KeyMeta(kv.create_revision, kv.mod_revision, kv.version, kv.lease) for kv in expected
         ]
@@ -214,7 +343,6 @@ class StoreMachine(RuleBasedStateMachine):
             )
             assert keys_only.kvs.pop(0) == bare.SerializeToString()
 
-    @rule(key=KEYS)
     def read_one(self, key: bytes) -> None:
         kv = self.model.get(key, self.model.revision)
         assert self.store.get(key) == (None if kv is None else kv.encode())
@@ -225,8 +353,9 @@ class StoreMachine(RuleBasedStateMachine):
         for revision in range(max(self.model.compact_revision, 1), self.model.revision + 1):
             past = self.model.get(key, revision)
             assert self.store.get_at(key, revision) == (None if past is None else past.encode())
+        assert self.store.get_at(key, self.model.compact_revision - 1) is None
+        assert self.store.get_at(key, self.model.revision + 1) is None
 
-    @rule(key=KEYS, limit=st.integers(1, 3))
     def versions(self, key: bytes, limit: int) -> None:
         compacted = self.model.compact_revision
         mains = {one.mod_revision for one in self.model.changes_of(key) if one.mod_revision > compacted}
@@ -245,17 +374,16 @@ class StoreMachine(RuleBasedStateMachine):
             (revision, kv and kv.version) for revision, kv in expected
         ]
 
-    @rule(data=st.data())
-    def watch(self, data: st.DataObject) -> None:
-        start = data.draw(st.integers(max(self.model.compact_revision, 0) + 1, self.model.revision + 1))
+    def watch(self) -> None:
+        start = self.rng.randint(max(self.model.compact_revision, 0) + 1, self.model.revision + 1)
         expected = [
-            (main, sub, change.key)
+            (main, sub, change.key, change.version == 1)
             for main, changes in self.model.changes.items()
             for sub, change in enumerate(changes)
             if main >= start
         ]
         found = [
-            (main, sub, event.key)
+            (main, sub, event.key, event.create)
             for main, events in groupby(
                 self.store.events_between(start, self.model.revision), lambda event: event.mod_revision
             )
@@ -263,9 +391,8 @@ class StoreMachine(RuleBasedStateMachine):
         ]
         assert found == expected
 
-    @rule(data=st.data())
-    def hash(self, data: st.DataObject) -> None:
-        revision = data.draw(st.integers(max(self.model.compact_revision, 1), self.model.revision))
+    def hash(self) -> None:
+        revision = self.rng.randint(max(self.model.compact_revision, 1), self.model.revision)
         keys = [change.key for change in self.model.changes.get(revision, [])]
         # etcd's rule leaves out a key that was deleted and put in one revision; ours includes it.
         if len(set(keys)) < len(keys):
@@ -274,26 +401,3 @@ class StoreMachine(RuleBasedStateMachine):
         if found.compact_revision == self.model.compact_revision:
             assert found.hash == self.model.hash_at(revision, self.backend.items(Bucket.KEY))
         assert found.revision == revision
-
-    @invariant()
-    def numbers(self) -> None:
-        assert self.store.revision == self.model.revision
-        assert self.store.compact_revision == self.model.compact_revision
-
-    @invariant()
-    def counts(self) -> None:
-        live = self.model.range()
-        assert self.store.counts.total == len(live)
-        # Only the first segment may be empty.
-        assert self.store.counts.segments <= len(live) + 1
-
-    @invariant()
-    def attachments(self) -> None:
-        live = self.model.range()
-        assert sorted(self.store.attached_leases()) == sorted((kv.lease, kv.key) for kv in live if kv.lease)
-
-
-TestStore = StoreMachine.TestCase
-TestStore.settings = settings(
-    derandomize=True, max_examples=examples(80), stateful_step_count=40, deadline=None
-)
