@@ -136,6 +136,7 @@ class LogMachine:
         sizes = [len(entry.encoded) for entry in kept]
         assert log.size_bytes == sum(sizes)
         removed = self.rng.randint(0, len(kept))
+        assert log.entries(log.first_index, self.compacted + removed) == kept[:removed]
         assert log.find_compaction_index(sum(sizes[removed:])) == self.compacted + removed
         assert log.find_compaction_index(0, self.committed) == self.committed
 

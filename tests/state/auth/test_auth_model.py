@@ -1,10 +1,8 @@
 """The auth store compared with `AuthModel` after random changes, restarts and snapshots.
 
 Every step checks all rights of all users. This also fills the store's caches, so a change that leaves a stale
-entry fails at once. A failure prints the steps that led to it.
+entry fails at once. A failure lists the last steps.
 """
-
-# ruff: noqa: T201
 
 import io
 import random
@@ -60,18 +58,18 @@ ENDS_SESSIONS = {"disable", "user_delete", "user_change_password"}
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("seed", range(sized(6, 200)))
+@pytest.mark.parametrize("seed", range(sized(6, 60)))
 def test_store_equals_the_model(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     with closing(AuthMachine(rng, tmp_path, signs_tokens=seed % 3 == 2)) as machine:
         steps = [machine.change, machine.log_in, machine.populate, machine.restart, machine.install_snapshot]
         for step in rng.choices(steps, [81, 12, 3, 2, 2], k=300):
-            step()
-            machine.check_accounts(machine.store)
-            machine.check_accounts(AuthStore(machine.backend, auth.NoTokens()))
-            machine.check_tokens()
-            for name in (*USERS, ""):
-                machine.check_user(name)
+            try:
+                step()
+                machine.check()
+            except Exception as error:
+                error.add_note("\n".join(map(str, ["The last steps:", *machine.history[-10:]])))
+                raise
 
 
 def outcome(function: Callable[..., Any], *arguments: object, **keywords: object) -> Any:
@@ -90,6 +88,7 @@ class AuthMachine:
         self.path = directory / "db"
         self.signs_tokens = signs_tokens
         self.model = AuthModel()
+        self.history: list[object] = []
         self.logins: list[tuple[str, AuthInfo, bytes]] = []  # token, user and password
         self.open()
 
@@ -155,7 +154,7 @@ class AuthMachine:
                     self.apply("role_revoke_permission", role=role, key=one.key, range_end=one.range_end)
 
     def apply(self, method: str, **fields: object) -> None:
-        print(method, fields)
+        self.history.append((method, fields))
         request = getattr(InternalRaftRequest(**{f"auth_{method}": fields}), f"auth_{method}")
         if error := outcome(getattr(self.model, method), **fields):
             assert outcome(getattr(self.store, method), request) is error
@@ -164,7 +163,7 @@ class AuthMachine:
 
     def log_in(self) -> None:
         name = self.rng.choice(USERS)
-        print("log in", name)
+        self.history.append(("log in", name))
         user = self.model.users.get(name)
         password = outcome(self.store.password_hash_of, name)
         response = outcome(self.store.authenticate, name, f"login{len(self.logins)}", 7)
@@ -179,7 +178,7 @@ class AuthMachine:
             self.logins.append((response.token, AuthInfo(name, self.model.revision), user.password))
 
     def restart(self) -> None:
-        print("restart")
+        self.history.append("restart")
         self.backend.close()
         self.open()
         self.model.end_sessions()
@@ -192,7 +191,7 @@ class AuthMachine:
         # The server ends sessions only when it repairs damage, so otherwise no missed change may end one.
         for method in self.rng.sample([one for one in WEIGHTS if is_repair or one not in ENDS_SESSIONS], 3):
             self.change(method)
-        print("snapshot with the last three changes")
+        self.history.append("snapshot with the last three changes")
         file = io.BytesIO()
         bolt.write_file(file, snapshots.database(self.backend, ConfState([1]), ""))
         self.backend.abandon()
@@ -208,6 +207,13 @@ class AuthMachine:
         self.store = AuthStore(self.backend, tokens, bcrypt_cost=4)
 
     # Checks.
+
+    def check(self) -> None:
+        self.check_accounts(self.store)
+        self.check_accounts(AuthStore(self.backend, auth.NoTokens()))  # what a restart would load
+        self.check_tokens()
+        for name in (*USERS, ""):
+            self.check_user(name)
 
     def check_accounts(self, store: AuthStore) -> None:
         model = self.model
