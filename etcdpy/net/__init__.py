@@ -1,9 +1,10 @@
 """Network protocols. They know nothing about keys, Raft or the member.
 
-    http2           the server side of HTTP/2, as a state machine: bytes in, events and bytes out
-    http1           an HTTP/1.1 server and client on asyncio, and WebSocket
-    tls             certificate files, their verification by Go's rules, and TLS contexts
-    srv_records     SRV records in DNS
+    http2               the server side of HTTP/2, as a state machine: bytes in, events and bytes out
+    http1               an HTTP/1.1 server and client on asyncio, and WebSocket
+    tls                 certificate files, their verification by Go's rules, and TLS contexts
+    connection_memory   the memory budget of a port's connections
+    srv_records         SRV records in DNS
 
 Every buffer, queue and wait that the other end can influence has a named limit; see the two `limits.py`.
 `http2` uses no socket and no clock, so tests can replay any sequence of events.

@@ -47,8 +47,9 @@ def main_thread_seconds(pid: int) -> float:
 class BackgroundClient(threading.Thread):
     """A client that continuously writes and reads one key, and records errors and the slowest call."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, token: str = "") -> None:
         super().__init__(daemon=True)
+        self._token = token
         self._endpoint = server.endpoint
         self._pid = server.pid
         self._ended = threading.Event()
@@ -58,7 +59,7 @@ class BackgroundClient(threading.Thread):
         self.errors: list[str] = []
 
     def run(self) -> None:
-        with Client(self._endpoint) as client:
+        with Client(self._endpoint, self._token) as client:
             while not self._ended.is_set():
                 began = main_thread_seconds(self._pid)
                 value = b"%d" % self.calls

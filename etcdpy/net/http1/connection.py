@@ -20,6 +20,11 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.server import HttpServer
 
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
+# Approximate memory of an idle connection with its transport, and of a running handler.
+CONNECTION_BYTES: Final = 6 * 1024
+HANDLER_BYTES: Final = 12 * 1024
+# Only so much of the write buffer counts as the connection's memory. Large responses have their own limits.
+COUNTED_UNSENT_BYTES_MAX: Final = 256 * 1024
 
 
 class ServerConnection(FlowControl):
@@ -29,12 +34,15 @@ class ServerConnection(FlowControl):
         on_closed: called when the connection is closed.
     """
 
+    has_login = False  # each request has its own credentials
+
     def __init__(self, server: HttpServer, on_closed: Callable[[ServerConnection], None]) -> None:
         self._server = server
         self.limits = server.limits
         self._on_closed = on_closed
         self.transport: asyncio.Transport
         self._parser: HttpRequestParser | None = None  # None unless connected, to avoid a cycle
+        self.counted_bytes = 0
         # State of the parser.
         self._rewriter = HeadRewriter()
         self._head = RequestHead(is_arriving=False)
@@ -43,6 +51,7 @@ class ServerConnection(FlowControl):
         # Unparsed data and pending requests. `_error_response` is sent after the pending requests.
         self._unparsed = b""
         self._requests: deque[Http1Request] = deque()
+        self._queued_head_bytes = 0
         self._error_response = b""
         self._task: asyncio.Task[None] | None = None
         self.current: Http1Request | None = None
@@ -77,6 +86,7 @@ class ServerConnection(FlowControl):
         if self._raw_body is not None:
             self._raw_body.feed(data)
             self._set_reading(self._raw_body.buffered_bytes)
+            self._server.memory.check(self)
             return
         if self.current is None and self._head_since is None:
             self._head_since = self._received_at
@@ -96,6 +106,7 @@ class ServerConnection(FlowControl):
         self._set_reading(len(self._unparsed))
         if self.current is None:
             self._start_next()
+        self._server.memory.check(self)
 
     def _has_work(self) -> bool:
         if (
@@ -149,6 +160,10 @@ class ServerConnection(FlowControl):
             self._head.size += len(part)
             if self._head.size > self.limits.head_bytes_max:
                 self._reject(431)
+        elif self._receiving is not None:
+            self._head.size += len(part)  # `on_body` restarts the count, so this limits the trailers
+            if self._head.size > self.limits.head_bytes_max + self.limits.parsed_bytes:
+                self._reject(431)
 
     def _continue_after_upgrade(self) -> None:
         """Resume parsing after a request with an `Upgrade` header. The parser stops after such a head.
@@ -179,6 +194,7 @@ class ServerConnection(FlowControl):
             self._set_reading(0)
         elif self._unparsed:
             self._parse()
+        self._server.memory.check(self)  # the handler may have kept copies
 
     # Parser callbacks.
 
@@ -191,8 +207,9 @@ class ServerConnection(FlowControl):
         self._head.target += piece
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Add a header field."""
-        self._head.fields.append((name, value))
+        """Add a header field. Trailers are ignored."""
+        if self._head.is_arriving:
+            self._head.fields.append((name, value))
 
     def on_headers_complete(self) -> None:
         """Validate the request line and headers, and queue the request."""
@@ -220,12 +237,15 @@ class ServerConnection(FlowControl):
             request.is_upgrade, request.keep_alive = True, False
         self._receiving = request
         self._requests.append(request)
+        self._queued_head_bytes += request.head_bytes
+        self._head = RequestHead(is_arriving=False)
 
     def on_body(self, data: bytes) -> None:
         """Add a piece of the body."""
         request = self._receiving
         if request is None:
             return
+        self._head.size = 0
         request.body_bytes_left -= len(data)
         if not request.has_response:
             request.body.feed(data)
@@ -246,6 +266,7 @@ class ServerConnection(FlowControl):
             return
         self._is_resuming = False
         self._receiving = None
+        self._head.size = 0
         request.body.end()
         if request.has_response:
             self._idle_since, self._head_since = self._server.loop.time(), None
@@ -256,6 +277,7 @@ class ServerConnection(FlowControl):
         """Start the next request, or send the error response that ends the connection."""
         if self._requests:
             request = self.current = self._requests.popleft()
+            self._queued_head_bytes -= request.head_bytes
             self._head_since = None
             self._task = self._server.start(request)
             self._task.add_done_callback(self._on_handler_done)
@@ -384,6 +406,42 @@ class ServerConnection(FlowControl):
         if self._parser is not None:  # asyncio's transports cannot be aborted after they have been closed
             self.transport.abort()
 
+    # Memory.
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory of the buffers and the requests."""
+        size = len(self._unparsed) + self._head.held_bytes
+        if self._requests:
+            size += self._queued_head_bytes + self.limits.parsed_bytes  # their bodies were parsed in one step
+        request = self.current or self._receiving
+        if request is not None:
+            size += HANDLER_BYTES + request.head_bytes + request.body.buffered_bytes + request.body.kept_bytes
+        if self.checks_stalls:
+            size += min(self.unsent_bytes, COUNTED_UNSENT_BYTES_MAX)
+        return size
+
+    def pause_writing(self) -> None:
+        """Called by the transport when its buffer is full."""
+        super().pause_writing()
+        self._server.memory.recount(self)
+
+    def drop_caches(self) -> None:
+        """Do nothing: HTTP/1.1 has no caches."""
+
+    def evict(self) -> None:
+        """Close immediately, and free the buffers."""
+        self._closed_at = self._server.loop.time()
+        self._unparsed = b""
+        self._head = RequestHead(is_arriving=False)
+        self._requests.clear()
+        if self.current is not None:
+            self.current.body.discard()
+            self.current.headers = {}
+        if self._task is not None:
+            self._task.cancel()
+        self.abort()
+
     # Timeouts.
 
     @property
@@ -426,3 +484,4 @@ class ServerConnection(FlowControl):
                 self.current.body.fail(BodyTooSlow("the request body did not arrive in time"))
         elif self._head_since is not None and judged_at >= self._head_since + limits.head_seconds:
             self.transport.abort()
+        self._server.memory.check(self)

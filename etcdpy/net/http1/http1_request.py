@@ -8,7 +8,7 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.net.http1.messages import Body, Request
+from etcdpy.net.http1.messages import Body, Request, head_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.connection import ServerConnection
 
 PHRASES: Final = {int(status): status.phrase for status in HTTPStatus}
+_REQUEST_BYTES: Final = 1024
 _WITHOUT_BODY: Final = frozenset((101, 204, 304))
 
 
@@ -27,6 +28,7 @@ class Http1Request(Request):
         "body_bytes_left",
         "discarded_bytes",
         "has_response",
+        "head_bytes",
         "is_http10",
         "is_upgrade",
         "keep_alive",
@@ -46,6 +48,8 @@ class Http1Request(Request):
         body = Body(None if length is None else int(length), connection.receive_body)
         super().__init__(method, target, headers, body, connection.transport)
         self._connection = connection
+        self.head_bytes = _REQUEST_BYTES + head_bytes(target, headers.items())
+        """The approximate memory of this request without its body."""
         self.body_bytes_left = body.length or 0
         """The number of body bytes not yet parsed. Zero or negative for a chunked body."""
         self.discarded_bytes = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from copy import copy
+from io import BytesIO
 from typing import TYPE_CHECKING, Any, NoReturn
 from urllib.parse import parse_qs, unquote
 
@@ -12,11 +13,15 @@ from etcdpy.net.http1.limits import BODY_STEP_BYTES
 from etcdpy.net.http1.listening import join_host_port
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     Handler = Callable[["Request"], Awaitable["Response | None"]]
 
 TEXT = "text/plain; charset=utf-8"
+# Approximate memory of the objects of a header field.
+FIELD_BYTES = 192
+# Body pieces are joined up to this size, because each object takes more memory than a few bytes.
+JOINED_BYTES_MAX = 1024
 
 
 class BodyError(Exception):
@@ -75,6 +80,7 @@ class Body:
         "_waiter",
         "buffered_bytes",
         "is_complete",
+        "kept_bytes",
         "length",
         "read_since",
     )
@@ -83,6 +89,8 @@ class Body:
         self.length = length
         self.is_complete = False
         self.buffered_bytes = 0
+        self.kept_bytes = 0
+        """The bytes that the handler has read and still holds. A caller of `read_some` must set this."""
         self.read_since: float | None = None
         """Event loop time at which the handler began to wait for the next `BODY_STEP_BYTES`."""
         self._on_wait = on_wait
@@ -93,7 +101,10 @@ class Body:
     # Methods called by the connection.
 
     def feed(self, data: bytes) -> None:
-        self._pieces.append(data)
+        if self._pieces and len(self._pieces[-1]) + len(data) <= JOINED_BYTES_MAX:
+            self._pieces[-1] += data
+        else:
+            self._pieces.append(data)
         self.buffered_bytes += len(data)
         self._wake()
 
@@ -107,6 +118,13 @@ class Body:
         if not self.is_complete and self._error is None:
             self._error = error
             self._wake()
+
+    def discard(self) -> None:
+        """Free the unread bytes of a closed connection. Reads fail, even if the body was complete."""
+        self._pieces.clear()
+        self.buffered_bytes = 0
+        self.is_complete = False
+        self.fail(ConnectionResetError("the connection was closed"))
 
     def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():
@@ -145,18 +163,21 @@ class Body:
         if self.length is not None and self.length > size_max:
             self._fail_too_large(self.length)
         if self.is_complete and self.buffered_bytes <= size_max:
+            self.kept_bytes = self.buffered_bytes
             return await self.read_some()
         self.read_since = asyncio.get_running_loop().time()
-        pieces, size = [], 0
+        whole, size = BytesIO(), 0
         while data := await self.read_some():
-            pieces.append(data)
+            whole.write(data)
             if size % BODY_STEP_BYTES + len(data) >= BODY_STEP_BYTES:
                 self.read_since = asyncio.get_running_loop().time()
             size += len(data)
+            self.kept_bytes = size
+            del data  # keep no copy while waiting for more
             if size > size_max:
                 self._fail_too_large(size)
         self.read_since = None
-        return b"".join(pieces)
+        return whole.getvalue()
 
     def _fail_too_large(self, size: int) -> NoReturn:
         self.fail(BodyTooLarge(size))
@@ -296,6 +317,12 @@ class Request(ABC):
         Raises:
             ConnectionError: the client has disconnected.
         """
+
+
+def head_bytes(target: str, fields: Iterable[tuple[str, str]]) -> int:
+    """Return the approximate memory of a request's target and headers, with the copies that handlers make."""
+    copies = 6 if "%" in target else 2  # a decoded character takes up to four bytes
+    return copies * len(target) + sum(2 * (len(name) + len(value)) + FIELD_BYTES for name, value in fields)
 
 
 async def run_handler(request: Request, handler: Handler, report: Callable[[Exception], None]) -> None:

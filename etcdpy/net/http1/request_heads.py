@@ -11,6 +11,8 @@ import re
 from typing import Final
 from urllib.parse import quote_from_bytes
 
+from etcdpy.net.http1.messages import FIELD_BYTES
+
 _EMPTY_LINES: Final = re.compile(rb"[\r\n]*")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
 # A chunked body ends with an empty line, which may have begun in the previous piece.
@@ -34,6 +36,11 @@ class RequestHead:
         self.size = 0
         self.target = b""
         self.fields: list[tuple[bytes, bytes]] = []
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory of the parts, including a field that the parser is still collecting."""
+        return self.size + len(self.fields) * FIELD_BYTES
 
     def headers(self, version: str) -> dict[str, str]:
         """Validate the complete head, and return its headers by lower-case name. Raises BadHead."""

@@ -6,7 +6,9 @@ import asyncio
 import heapq
 from typing import TYPE_CHECKING
 
-from etcdpy.net.http1.connection import ServerConnection
+from etcdpy.foundation.memory import memory_bytes
+from etcdpy.net.connection_memory import ConnectionMemory
+from etcdpy.net.http1.connection import CONNECTION_BYTES, ServerConnection
 from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.net.http1.messages import run_handler
 
@@ -14,6 +16,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.net.http1.messages import Handler, Request
+
+# The least memory budget. It has room for the largest request of a peer.
+MEMORY_BYTES_MIN = 128 * 1024 * 1024
+# Approximate resident memory of a TLS connection of the event loop.
+LOOP_TLS_BYTES = 64 * 1024
 
 
 def _do_nothing(connection: ServerConnection) -> None:
@@ -26,6 +33,9 @@ class HttpServer:
     Args:
         handler: called for each request.
         report: called with unexpected exceptions raised by the handler.
+
+    Attributes:
+        memory: the budget of the connections. A port that also has other connections replaces it.
     """
 
     def __init__(
@@ -34,6 +44,7 @@ class HttpServer:
         self.handler = handler
         self.report = report
         self.limits = limits or HttpLimits()
+        self.memory = ConnectionMemory(max(memory_bytes() // 8, MEMORY_BYTES_MIN))
         self.loop = asyncio.get_running_loop()
         self.connections: dict[ServerConnection, None] = {}  # an ordered set keeps simulations deterministic
         self._evicted: set[ServerConnection] = set()  # aborted, but not yet reported as closed
@@ -60,9 +71,13 @@ class HttpServer:
         """
         self.connections[connection] = None
         connections_max = self.limits.connections_max
+        # A caller that limits the connections also counts their TLS.
+        has_tls = connections_max is not None and connection.transport.get_extra_info("sslcontext")
+        self.memory.add(connection, CONNECTION_BYTES + (LOOP_TLS_BYTES if has_tls else 0))
+        count = len(self.connections) - len(self._evicted)
         if self._is_closing:
             connection.abort()
-        elif connections_max is not None and len(self.connections) - len(self._evicted) > connections_max:
+        elif connections_max is not None and (count > connections_max or self.memory.is_full):
             silent = [
                 (since, number, one)
                 for number, one in enumerate(self.connections)
@@ -70,12 +85,14 @@ class HttpServer:
             ]
             for _, _, one in heapq.nsmallest(1 + connections_max // 128, silent):
                 self._evicted.add(one)
+                self.memory.remove(one)
                 one.abort()
 
     def remove(self, connection: ServerConnection) -> None:
         """Remove a closed connection."""
         self.connections.pop(connection, None)
         self._evicted.discard(connection)
+        self.memory.remove(connection)
         if not self.connections:
             self._empty.set()
 

@@ -38,6 +38,8 @@ class WebSocket:
         self._close_seconds = close_seconds
         self._protocol = Connection(ConnectionType.SERVER)
         self._closed = asyncio.Event()
+        self.kept_bytes = 0
+        """The bytes of earlier messages that the caller still holds. The caller sets this."""
 
     def accept(self, protocols: tuple[str, ...]) -> bool:
         """Complete the handshake, choosing the first subprotocol offered that is also in `protocols`.
@@ -60,29 +62,31 @@ class WebSocket:
 
     async def messages(self) -> AsyncIterator[bytes]:
         """Yield the client's messages until one side closes. Text is encoded as UTF-8."""
-        pieces: list[bytes] = []
-        size = 0
+        message, body = bytearray(), self._request.body
         while (data := await self._receive()) is not None:
+            body.kept_bytes += len(data)
             try:
                 self._protocol.receive_data(data or None)
                 for event in self._protocol.events():
                     if isinstance(event, Ping):
                         self._request.write_raw(self._protocol.send(event.response()))
+                        await self._request.drain()
                     elif isinstance(event, CloseConnection):
                         self._closed.set()
                         if self._protocol.state is not ConnectionState.CLOSED:
                             self._request.write_raw(self._protocol.send(event.response()))
                         return
                     elif isinstance(event, TextMessage | BytesMessage):
-                        piece = event.data.encode() if isinstance(event, TextMessage) else bytes(event.data)
-                        pieces.append(piece)
-                        size += len(piece)
-                        if size > self._message_bytes_max:
+                        message += event.data.encode() if isinstance(event, TextMessage) else event.data
+                        if len(message) > self._message_bytes_max:
                             self._send_close(TOO_LARGE)
                             return
                         if event.message_finished:
-                            yield b"".join(pieces)
-                            pieces, size = [], 0
+                            yield bytes(message)
+                            message.clear()
+                    del event  # keep no copies while waiting for more
+                del data
+                body.kept_bytes = self.kept_bytes + len(message)
             except RemoteProtocolError as error:
                 if isinstance(error.event_hint, CloseConnection):
                     self._send_close(error.event_hint.code)

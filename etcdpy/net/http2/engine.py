@@ -150,6 +150,17 @@ class Engine:
         return len(self._streams)
 
     @property
+    def held_bytes(self) -> int:
+        """The approximate memory of buffers, tables and caches. Streams and their DATA are not included."""
+        unparsed = len(self._unparsed) + (0 if self._block is None else self._block.size)
+        return unparsed + self._cache.held_bytes + self.sender.held_bytes
+
+    def drop_caches(self) -> None:
+        """Free the memory that the connection can do without."""
+        self._cache.clear()
+        self.sender.history.forget()
+
+    @property
     def is_stalled(self) -> bool:
         """Whether the connection was closed because the peer stopped reading."""
         return self._stalls.has_ended_connection
@@ -311,6 +322,7 @@ class Engine:
     def _end_connection(self, code: ErrorCode, reason: str) -> None:
         self.closed = True
         self._unparsed = b""
+        self._block = None
         self._table = (ignore,) * len(self._usual_table)
         self.sender.write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
         self.sender.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full

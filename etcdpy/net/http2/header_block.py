@@ -13,15 +13,15 @@ class HeaderBlock:
         self.ended = ended
         """The END_STREAM flag of the HEADERS frame."""
         self.fragments = [first]
-        self._size = len(first)
+        self.size = len(first)
         self.deadline = now + limits.header_block_seconds
 
     def add(self, fragment: bytes) -> None:
         """Append the payload of a CONTINUATION frame. Raises ConnectionFault."""
         self.fragments.append(fragment)
-        self._size += len(fragment)
+        self.size += len(fragment)
         if (
-            self._size > self._limits.header_block_bytes_max
+            self.size > self._limits.header_block_bytes_max
             or len(self.fragments) > self._limits.continuation_frames_max + 1
         ):
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")

@@ -97,6 +97,8 @@ for _index, _pair in enumerate(_STATIC, 1):
 
 _BYTES_DEFAULT: Final = 4096
 """The default size of the HPACK dynamic table, which applies until SETTINGS changes it."""
+_ENTRY_BYTES: Final = 128
+"""The memory of a table entry's objects, beyond the size that RFC 7541 defines."""
 _INTEGER_BYTES_MAX: Final = 5
 """Maximum continuation bytes in an HPACK integer. 35 bits is more than any valid length or size needs."""
 LITERAL_OCTETS_MAX: Final = 32
@@ -183,6 +185,11 @@ class Decoder:
     def table_bytes(self) -> int:
         """The size of the dynamic table, as defined in RFC 7541 section 4.1."""
         return self._bytes
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory of the dynamic table."""
+        return self._bytes + (len(self._table) - _FIRST_DYNAMIC) * _ENTRY_BYTES
 
     def settings_acknowledged(self) -> None:
         """Apply our SETTINGS_HEADER_TABLE_SIZE, now that the peer has acknowledged it (section 4.2)."""
@@ -413,6 +420,11 @@ class Encoder:
     def table_bytes(self) -> int:
         """Size of the dynamic table."""
         return self._bytes
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory of the dynamic table and of its indexes."""
+        return self._bytes + len(self._serial_by_pair) * 2 * _ENTRY_BYTES
 
     @property
     def has_pending_update(self) -> bool:

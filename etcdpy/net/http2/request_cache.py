@@ -25,6 +25,8 @@ TEMPLATES_MAX: Final = 64
 TEMPLATE_FIELDS_MAX: Final = 24
 LITERAL_SIZE_MAX: Final = LITERAL_OCTETS_MAX * 8 // 5 + FIELD_OVERHEAD_BYTES
 """Maximum decoded size of a literal, excluding its name. The shortest Huffman code has five bits."""
+_MEMORY_PER_BYTE: Final = 6
+"""Memory per byte of a cached header list: small fields are mostly objects, and `memo` may hold a copy."""
 
 
 class Template:
@@ -59,8 +61,22 @@ class RequestCache:
         self._templates: dict[tuple[Field, ...], Template] = {}
         self._latest: Template | None = None
         """The most recently used template. Comparing against it is faster than a dictionary lookup."""
+        self._exact_bytes = self._template_bytes = 0
         # After the dynamic table changes, the same bytes may decode to different headers.
         decoder.on_table_change = self.exact.clear
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory of the cached requests and of the decoder."""
+        cached = self._template_bytes + (self._exact_bytes if self.exact else 0)
+        return cached * _MEMORY_PER_BYTE + self.decoder.held_bytes
+
+    def clear(self) -> None:
+        """Forget all cached requests."""
+        self.exact.clear()
+        self._templates.clear()
+        self._latest = None
+        self._template_bytes = 0
 
     def find_similar(self, block: bytes) -> RequestHeaders | None:
         """Return the headers of a block that differs from a cached request by one literal, or None.
@@ -109,6 +125,7 @@ class RequestCache:
             if len(block) <= BLOCK_BYTES_MAX:
                 if len(self.exact) >= BLOCKS_MAX:
                     self.exact.clear()
+                self._exact_bytes = (self._exact_bytes if self.exact else 0) + _list_bytes(fields)
                 self.exact[block] = headers
             return
         literal_position = self.decoder.literal_position
@@ -124,4 +141,11 @@ class RequestCache:
             return
         if len(self._templates) >= TEMPLATES_MAX:
             self._templates.clear()
+            self._template_bytes = 0
+        if others not in self._templates:
+            self._template_bytes += _list_bytes(fields)
         self._templates[others] = self._latest = Template(list(others), name, position)
+
+
+def _list_bytes(fields: list[Field]) -> int:
+    return sum(field[3] for field in fields)

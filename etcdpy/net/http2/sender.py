@@ -29,6 +29,7 @@ A chunk covers several frames, so that few frames span two chunks, and still fit
 
 BYTES_UNLIMITED: Final = 1 << 61
 _FEW_PARTS: Final = 4
+_PART_OVERHEAD_BYTES: Final = 48
 
 _PAUSED: Final = -1
 """The value of `_write_budget` while the transport is paused, so that not even an empty body fits."""
@@ -166,6 +167,12 @@ class Sender:
         """Return whether anything can still be sent on the stream."""
         stream = self.streams.get(stream_id)
         return stream is not None and not stream.is_response_complete
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory in use, excluding the streams and their DATA."""
+        unsent = self.control_bytes + len(self.output) * _PART_OVERHEAD_BYTES
+        return unsent + self.history.held_bytes + self._encoder.held_bytes
 
     @property
     def has_output(self) -> bool:

@@ -11,6 +11,7 @@ from typing import Final
 
 from etcdpy.net.http2.frames import DATA, HEADERS, RST_STREAM, WINDOW_UPDATE
 
+_ENTRY_BYTES: Final = 96
 _SKIPPED_RANGES_MAX: Final = 64
 """Maximum number of skipped stream ID ranges to track. IDs in other ranges get a less precise error code."""
 
@@ -83,6 +84,17 @@ class StreamHistory:
             self._older = self._younger
             self._younger = {}
         self._younger[stream_id] = state
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory in use."""
+        return (len(self._younger) + len(self._older) + len(self._skipped)) * _ENTRY_BYTES
+
+    def forget(self) -> None:
+        """Forget all resets, to free their memory."""
+        self._forgotten_id = max([self._forgotten_id, *self._older, *self._younger])
+        self._older.clear()
+        self._younger.clear()
 
     def state_of(self, stream_id: int) -> StreamState:
         state = self._younger.get(stream_id) or self._older.get(stream_id)

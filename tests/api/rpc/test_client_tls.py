@@ -16,6 +16,7 @@ from etcdpy.api.rpc.port.port import PortLimits
 from etcdpy.api.rpc.port.tls import REJECTIONS_LOGGED_PER_S, ServerTls
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import CIPHER_SUITES
+from etcdpy.net.http1.messages import head_bytes
 from etcdpy.net.tls.settings import OPENSSL_NAMES, SUITES_OF_TLS13, BadTls
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.urls import Url
@@ -283,7 +284,7 @@ async def test_http_requests_over_http2_are_limited_by_their_memory_and_cancelle
 ) -> None:
     member = port_member()
     member.delays_responses = True
-    size = REQUEST_BYTES + len("/health")
+    size = REQUEST_BYTES + len("GET" + "x") + head_bytes("/health", ())
     limits = PortLimits(connections_max=10, receive_bytes_max=1 << 20, request_bytes_total_max=200 * size)
     async with client_port(tmp_path, URL, member=member, limits=limits, **tls_settings(server)) as listeners:
         peer = await GrpcPeer.connect(listeners.urls[0], authority.trust(alpn=["h2"]))

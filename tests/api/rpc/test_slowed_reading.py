@@ -40,7 +40,9 @@ WASTED_MAX = Limits().wasted_frames_max
 class Server:
     """A port with its ticks. Calls of HOLD and STREAM stay in `held`; ECHO responds at once."""
 
-    def __init__(self, request_bytes_max: int = 1024 * MIB, **flags: Any) -> None:
+    def __init__(
+        self, request_bytes_max: int = 1024 * MIB, bytes_max: int = 2048 * MIB, **flags: Any
+    ) -> None:
         self.clock = FakeClock()
         self.cpu_s = 0.0
         self.held: list[Call] = []
@@ -56,7 +58,10 @@ class Server:
         loop: Any = self.clock
         log: Any = self.log
         limits = PortLimits(
-            connections_max=100, receive_bytes_max=2 * MIB, request_bytes_total_max=request_bytes_max
+            connections_max=100,
+            receive_bytes_max=2 * MIB,
+            request_bytes_total_max=request_bytes_max,
+            connection_bytes_total_max=bytes_max,
         )
         report = OverloadReport(router.backpressure, log, loop.time)
         self.port = Port(

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 # Limit on distinct client version labels. Real clients use a few dozen versions, but any text can be sent.
 VERSIONS_MAX: Final = 64
+VERSION_LENGTH_MAX: Final = 128
 UNKNOWN_VERSION: Final = "unknown"
 OTHER_VERSION: Final = "other"
 
@@ -144,7 +145,7 @@ class CallMetrics:
             return UNCOUNTED
         version = version or UNKNOWN_VERSION
         if version not in self._versions:
-            if len(self._versions) >= VERSIONS_MAX:
+            if len(self._versions) >= VERSIONS_MAX or len(version) > VERSION_LENGTH_MAX:
                 version = OTHER_VERSION
             self._versions.add(version)
         by_version = self._by_method[method.path]

@@ -16,6 +16,8 @@ PREFIX_BYTES: Final = 5
 STEP_INPUT_BYTES: Final = 16 * 1024
 STEP_OUTPUT_BYTES: Final = 256 * 1024
 _GZIP_WINDOW_BITS: Final = 31
+# The state and the window of a decompressor.
+_ZLIB_BYTES: Final = 40 * 1024
 # Before buffering a message larger than this, we check with a trial allocation that it fits in memory.
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
 
@@ -44,7 +46,7 @@ class MessageReader:
     def size(self) -> int:
         """The number of bytes that this reader holds in memory."""
         inflater = self._inflater
-        return len(self._buffer) + (0 if inflater is None else inflater.size)
+        return len(self._buffer) + (0 if inflater is None else inflater.size + _ZLIB_BYTES)
 
     @property
     def has_message(self) -> bool:

@@ -29,9 +29,12 @@ CALL_BYTES: Final = 2048
 STATUS_MESSAGE_BYTES_MAX: Final = 4096
 # Size limits for a port's route cache. Clients can send any number of distinct header blocks.
 _ROUTES_MAX: Final = 1024
-_ROUTE_BYTES_MAX: Final = 2048
+_ROUTE_BYTES_MAX: Final = 4096
+# Approximate memory of the objects of a cached field.
+_FIELD_BYTES: Final = 192
 
 _TIMEOUT: Final = re.compile(r"([0-9]{1,8})([HMSmun])")
+_TIMEOUT_LENGTH_MAX: Final = 9
 _TIMEOUT_UNITS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
 _PLAIN: Final = frozenset(range(0x20, 0x7F)) - {ord("%")}
 _ENCODINGS: Final = frozenset({"", "identity", "gzip"})
@@ -54,9 +57,13 @@ class Route:
     """Whether this is a plain HTTP request instead of gRPC. Over TLS it goes to the HTTP handlers."""
 
 
-@lru_cache(4096)
 def parse_timeout(text: str) -> float | None:
     """Convert a `grpc-timeout` value to seconds, or return None if it is malformed."""
+    return _parse_short_timeout(text) if len(text) <= _TIMEOUT_LENGTH_MAX else None
+
+
+@lru_cache(4096)
+def _parse_short_timeout(text: str) -> float | None:
     match = _TIMEOUT.fullmatch(text)
     return None if match is None else int(match[1]) * _TIMEOUT_UNITS[match[2]]
 
@@ -77,7 +84,7 @@ def read_route(headers: RequestHeaders, router: Router, routes: Routes) -> Route
     route = routes.get(key)
     if route is None:
         route = _parse_headers(headers, fields, router)
-        if len(headers.path) + sum(map(_field_size, fields)) <= _ROUTE_BYTES_MAX:
+        if len(headers.method) + len(headers.path) + sum(map(_field_size, fields)) <= _ROUTE_BYTES_MAX:
             if len(routes) >= _ROUTES_MAX:
                 routes.clear()  # it may be full of headers that are never repeated
             routes[key] = route
@@ -90,7 +97,7 @@ def read_route(headers: RequestHeaders, router: Router, routes: Routes) -> Route
 
 
 def _field_size(field: tuple[str, str]) -> int:
-    return len(field[0]) + len(field[1])
+    return len(field[0]) + len(field[1]) + _FIELD_BYTES
 
 
 def _parse_headers(headers: RequestHeaders, fields: tuple[tuple[str, str], ...], router: Router) -> Route:
@@ -112,7 +119,7 @@ def _parse_headers(headers: RequestHeaders, fields: tuple[tuple[str, str], ...],
         return _refusal(metadata, 200, Code.UNIMPLEMENTED, text)
     method = router.method(headers.path)
     counts = router.metrics.counts(method, metadata.get("client-api-version"))
-    size = CALL_BYTES + sum(map(getsizeof, metadata.values()))
+    size = CALL_BYTES + getsizeof(metadata) + sum(map(getsizeof, [*metadata, *metadata.values()]))
     return Route(method, metadata, None, counts, encoding, size)
 
 

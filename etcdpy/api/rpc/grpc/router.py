@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 # A stream that requires a leader is aborted after this many consecutive checks without a leader. The checks
 # are one election timeout apart, so a single election does not abort the stream.
 LEADERLESS_CHECKS_MAX: Final = 3
+# Ended streams are forgotten before the next check if a list has doubled, and grown by this many more.
+ENDED_STREAMS_MAX: Final = 256
 
 
 class Kind(Enum):
@@ -97,15 +99,22 @@ class LeaderRequirement:
     def __init__(self, member: RoutedMember) -> None:
         self._member = member
         self._calls: set[Call] = set()
+        self._calls_max = ENDED_STREAMS_MAX
         self._checks_without_leader = 0
 
     def add(self, call: Call) -> None:
         """Track a stream that requires a leader. It is dropped automatically after it ends."""
         self._calls.add(call)
+        if len(self._calls) > self._calls_max:
+            self.forget_ended()
+
+    def forget_ended(self) -> None:
+        self._calls = {call for call in self._calls if not call.closed}
+        self._calls_max = 2 * len(self._calls) + ENDED_STREAMS_MAX
 
     def check(self) -> None:
         """Abort the tracked streams if there is still no leader. Call this once per election timeout."""
-        self._calls = {call for call in self._calls if not call.closed}
+        self.forget_ended()
         if self._member.leader_id:
             self._checks_without_leader = 0
             return
@@ -124,6 +133,7 @@ class DataStreams:
     def __init__(self, member: RoutedMember) -> None:
         self._member = member
         self._calls: list[Call] = []
+        self._calls_max = ENDED_STREAMS_MAX
 
     def track(self, method: Method) -> Method:
         """Return the method, with a handler that registers its calls if they are streams of data."""
@@ -133,11 +143,17 @@ class DataStreams:
 
     def _start(self, handler: Callable[[Call, bytes], None], call: Call, data: bytes) -> None:
         self._calls.append(call)
+        if len(self._calls) > self._calls_max:
+            self.forget_ended()
         handler(call, data)
+
+    def forget_ended(self) -> None:
+        self._calls = [call for call in self._calls if not call.closed]
+        self._calls_max = 2 * len(self._calls) + ENDED_STREAMS_MAX
 
     def check(self) -> None:
         """Forget the streams that have ended, and abort the others if the member refuses requests."""
-        self._calls = [call for call in self._calls if not call.closed]
+        self.forget_ended()
         refusal = self._member.guard.refusal
         if refusal is not None:
             for call in self._calls:
@@ -156,7 +172,7 @@ class Router:
         self.work = member.work
         self.backpressure = Backpressure(member.work, lambda: member.leader_id != 0)
         self.backpressure.guard = member.guard
-        streams = DataStreams(member)
+        streams = self._streams = DataStreams(member)
         self._methods = {method.path: streams.track(method) for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
@@ -172,6 +188,11 @@ class Router:
         """End or update the streams that depend on the member's condition. Call this per election timeout."""
         for check in self.checks:
             check()
+
+    def forget_ended_streams(self) -> None:
+        """Free the streams that have ended since the last check."""
+        self._streams.forget_ended()
+        self.leader_requirement.forget_ended()
 
     @property
     def sends_clients_away(self) -> bool:

@@ -327,12 +327,15 @@ class Gateway:
                     if not splitter.is_empty:
                         raise MalformedJson("unexpected EOF")
                     break
+                request.body.kept_bytes = splitter.held_bytes + 2 * len(chunk)
                 for text in splitter.feed(chunk):
                     data = self.decode_request(route, text)
                     await call.wait_readable()
                     has_received = True
                     call.receive(data)
                     await asyncio.sleep(0)  # one message per iteration of the event loop
+                del chunk  # keep no copy while waiting for more
+                request.body.kept_bytes = splitter.held_bytes
         except (MalformedJson, RpcError) as error:
             if not has_received:
                 call.abort(error if isinstance(error, RpcError) else _invalid_argument(error))

@@ -401,6 +401,12 @@ class JsonSplitter:
         self._position = 0
         self._depth = 0
         self._in_string = False
+        self._last_size = 0
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of the partial object, and of the last one, which callers hold as text and as protobuf."""
+        return len(self._buffer) + 2 * self._last_size
 
     @property
     def is_empty(self) -> bool:
@@ -418,6 +424,7 @@ class JsonSplitter:
             value = bytes(self._buffer[: self._position])
             del self._buffer[: self._position]
             self._position = 0
+            self._last_size = len(value)
             yield value
         if len(self._buffer) > self._size_max:
             raise MalformedJson(f"value larger than max {self._size_max}")

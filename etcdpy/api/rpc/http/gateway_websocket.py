@@ -82,6 +82,8 @@ class WebSocketCall:
             async for piece in socket.messages():
                 for text in splitter.feed(piece):
                     await self._pass_message(self._gateway.decode_request(self._route, text))
+                first = self._first_message.result() if self._first_message.done() else b""
+                socket.kept_bytes = splitter.held_bytes + len(piece) + len(first)
         except MalformedJson as error:
             self._call.abort(RpcError(Code.INVALID_ARGUMENT, str(error)))
         except RpcError as error:

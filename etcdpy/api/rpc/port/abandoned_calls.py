@@ -3,7 +3,7 @@
 A reset frees the stream at once, but a proposal, a read that waits for a quorum or a place in a queue lives
 on, and so does the request's memory. All such work refers to its call, and an ended call is in no reference
 cycle. The work has therefore ended when Python frees the call, and no service has to report that. A
-bidirectional stream is not counted, because its service stops when it is cancelled.
+bidirectional stream is counted only if its metadata is large, because its service stops when it is cancelled.
 
 This module is not compiled, because it relies on `__del__`.
 """
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 # Calls of a closed connection that are cancelled in one scheduler step.
 CANCELS_PER_STEP: Final = 256
+UNCOUNTED_STREAM_BYTES_MAX: Final = 8 * 1024
 
 
 class Remains:

@@ -14,7 +14,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from math import inf
 from time import thread_time
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.grpc.request_headers import CALL_BYTES
@@ -49,6 +49,12 @@ PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
 # A connection counts as delayed if we did not read it for this long between two ticks.
 DELAYED_S_MIN: Final = 0.5
+# Approximate memory of an idle HTTP/2 connection with its transport.
+CONNECTION_BYTES: Final = 12 * 1024
+# The memory that an ended stream leaves behind, because dictionaries do not shrink.
+ENDED_STREAM_BYTES: Final = 128
+# A tick recounts only connections above this size, which saves its time if thousands are idle.
+RECOUNTED_BYTES_MIN: Final = 8 * 1024
 
 
 class ServedProtocols(Enum):
@@ -81,7 +87,9 @@ class Connection(asyncio.Protocol):
         "_port_paused_s",
         "_protocols",
         "_socket_bytes",
+        "_streams_peak",
         "_unread_stream_bytes",
+        "counted_bytes",
         "delayed_at",
         "grpc",
         "is_flush_scheduled",
@@ -122,6 +130,8 @@ class Connection(asyncio.Protocol):
         self.delayed_at = -inf
         """The last tick before which we did not read for `DELAYED_S_MIN`."""
         self._unread_stream_bytes = 0
+        self._streams_peak = 0
+        self.counted_bytes = 0
         self.is_flush_scheduled = False
         self.is_in_backlog = False
         self._socket_bytes = 0
@@ -137,6 +147,7 @@ class Connection(asyncio.Protocol):
     def start(self, transport: asyncio.BaseTransport) -> None:
         """Start serving a transport that is already registered with the port."""
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
+        self._port.memory.add(self, CONNECTION_BYTES)
         if self._is_secure and transport.get_extra_info("ssl_object").selected_alpn_protocol() == "h2":
             self._accept_http2()
 
@@ -145,6 +156,7 @@ class Connection(asyncio.Protocol):
         engine = self._engine
         if engine is None:
             self._detect_protocol(data)
+            self._port.memory.check(self)
             return
         self._is_in_engine = True
         engine.receive_data(data, self._loop.time(), TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX)
@@ -164,6 +176,9 @@ class Connection(asyncio.Protocol):
                 self.schedule_flush()
         else:
             self.flush()
+        self._streams_peak = max(self._streams_peak, engine.open_streams)
+        if self.held_bytes > self.counted_bytes:
+            self._port.memory.check(self)
 
     def _continue_next_turn(self) -> None:
         """Pause reading until the next event loop iteration, so that other connections are served."""
@@ -255,6 +270,7 @@ class Connection(asyncio.Protocol):
                 return
             successor = self._port.http1(self._port.remove)
             self._port.replace(self, successor)
+            self._port.memory.remove(self)
             self.transport.set_protocol(successor)
             successor.connection_made(self.transport)
             successor.data_received(first)
@@ -360,6 +376,7 @@ class Connection(asyncio.Protocol):
         if self._engine is not None:
             self._engine.sender.pause_writing()
             self._set_socket_bytes(self.transport.get_write_buffer_size())
+            self._port.memory.recount(self)
 
     def resume_writing(self) -> None:
         """Resume the engine's output."""
@@ -381,6 +398,7 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """End all calls of the connection and remove it from the port."""
         self._port.remove(self)
+        self._port.memory.remove(self)
         if self._engine is not None and self.grpc is not None:
             self._is_in_engine = True
             self._engine.connection_lost()
@@ -416,6 +434,8 @@ class Connection(asyncio.Protocol):
             if unread:
                 self._port.report.ended(Reason.UNREAD_STREAM, client.address, client.user, count=unread)
             self.flush()
+            if self.counted_bytes > RECOUNTED_BYTES_MIN:
+                self._port.memory.check(self)
         elif now >= self._opened_at + self._port.http2_limits.preface_seconds:
             self.transport.abort()
 
@@ -425,8 +445,7 @@ class Connection(asyncio.Protocol):
         if streams >= self._port.http2_limits.streams_max or engine.has_refused_streams:
             engine.has_refused_streams = False
             self._port.report.delayed(Delay.STREAMS, grpc.client, streams)
-        # A stream outlives its call until the response is read, and takes far more memory than a small one.
-        size = max(0, streams - len(grpc.calls) - len(grpc.http.running)) * CALL_BYTES
+        size = _unread_stream_bytes(engine, grpc)
         grpc.add_request_bytes(size - self._unread_stream_bytes)
         self._unread_stream_bytes = size
 
@@ -441,6 +460,41 @@ class Connection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close at once."""
+        self.transport.abort()
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory in use, excluding the responses in the engine's queues."""
+        engine, grpc = self._engine, self.grpc
+        if engine is None or grpc is None:
+            return len(self._first_bytes)
+        requests = grpc.request_bytes - self._unread_stream_bytes + _unread_stream_bytes(engine, grpc)
+        ended = (self._streams_peak - engine.open_streams) * ENDED_STREAM_BYTES
+        return engine.held_bytes + requests + ended + self._socket_bytes
+
+    @property
+    def has_login(self) -> bool:
+        """Whether a request has had a valid token or certificate."""
+        return self.grpc is not None and bool(self.grpc.client.user)
+
+    def drop_caches(self) -> None:
+        """Free the engine's caches, and the space that ended streams have left."""
+        engine, grpc = self._engine, self.grpc
+        if engine is None or grpc is None:
+            return
+        engine.drop_caches()
+        if self._streams_peak > 2 * engine.open_streams:
+            self._streams_peak = engine.open_streams
+            _shrink(engine.sender.streams)
+            _shrink(grpc.calls)
+            _shrink(grpc.http.running)
+
+    def evict(self) -> None:
+        """Close at once, and free the buffers."""
+        self._first_bytes = b""
+        if self._engine is not None:
+            self._engine.close(ErrorCode.ENHANCE_YOUR_CALM, "connections use too much memory")
+            self.flush()
         self.transport.abort()
 
     @property
@@ -533,6 +587,17 @@ class FlushQueue:
 
     def _report(self, error: Exception) -> None:
         self._loop.call_exception_handler({"message": "failed to write to a connection", "exception": error})
+
+
+def _unread_stream_bytes(engine: Engine, grpc: GrpcConnection) -> int:
+    """Return the memory of the streams that outlive their calls until their responses are read."""
+    return max(0, engine.open_streams - len(grpc.calls) - len(grpc.http.running)) * CALL_BYTES
+
+
+def _shrink(table: dict[int, Any]) -> None:
+    entries = list(table.items())
+    table.clear()
+    table.update(entries)
 
 
 def peer_name(transport: asyncio.BaseTransport) -> str:

@@ -28,7 +28,7 @@ from etcdpy.api.rpc.grpc.errors import (
 from etcdpy.api.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
 from etcdpy.api.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, read_route
 from etcdpy.api.rpc.grpc.router import Kind
-from etcdpy.api.rpc.port.abandoned_calls import CANCELS_PER_STEP, Remains
+from etcdpy.api.rpc.port.abandoned_calls import CANCELS_PER_STEP, UNCOUNTED_STREAM_BYTES_MAX, Remains
 from etcdpy.api.rpc.port.http2_requests import Http2Requests
 from etcdpy.api.rpc.port.redirection import redirect
 from etcdpy.api.rpc.port.trailers import failure_trailers
@@ -283,7 +283,7 @@ class GrpcConnection:
             self.narrow_window()
             if is_short:
                 self.port.narrow_windows()
-        return size <= 0 or self.port.accepts_requests(request_bytes)
+        return size <= 0 or self.port.accepts_requests(request_bytes, bool(self.client.user))
 
     def narrow_window(self) -> None:
         """Shrink the stream windows, so that the client can send only the start of each request."""
@@ -534,7 +534,9 @@ class Http2Call(Call):
     def _abandon(self) -> None:
         """Keep counting the request while its service may still be working on it."""
         method = self.route.method
-        if method is not None and method.kind is not Kind.BIDI_STREAM and self.counts is not UNCOUNTED:
+        if method is None or self.counts is UNCOUNTED:
+            return
+        if method.kind is not Kind.BIDI_STREAM or self.route.size > UNCOUNTED_STREAM_BYTES_MAX:
             self._remains = Remains(self._connection, self.request_bytes, is_unary=method.kind is Kind.UNARY)
 
     def pause_reading(self) -> None:

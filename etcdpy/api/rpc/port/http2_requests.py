@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.http.multiplexed import MultiplexedRequest
-from etcdpy.net.http1.messages import Body
+from etcdpy.net.http1.messages import Body, head_bytes
 from etcdpy.net.http1.request_heads import escape_non_ascii
 from etcdpy.net.http2 import ErrorCode
 
@@ -43,13 +43,16 @@ class Http2Requests:
 
     def start(self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders, ended: bool) -> None:
         """Run the handler of a request, or refuse the request if there is no memory for it."""
-        size = REQUEST_BYTES + len(headers.path) + sum(len(name + value) for name, value in headers.fields)
+        target = escape_non_ascii(headers.path.encode("latin-1"))
+        size = (
+            REQUEST_BYTES + len(headers.method) + len(headers.authority) + head_bytes(target, headers.fields)
+        )
         if not connection.add_request_bytes(size):
             connection.add_request_bytes(-size)
             connection.engine.sender.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
             connection.port.report_refusal(connection.client, _REFUSAL)
             return
-        request = self.running[stream_id] = Http2Request(connection, stream_id, headers, size)
+        request = self.running[stream_id] = Http2Request(connection, stream_id, headers, target, size)
         request.run(connection.port.http1.start(request))
         if ended:
             request.body.end()
@@ -79,7 +82,7 @@ class Http2Request(MultiplexedRequest):
     __slots__ = ("_body_bytes", "_connection", "_drained", "_has_ended", "_head_bytes", "_stream_id", "_task")
 
     def __init__(
-        self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders, size: int
+        self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders, target: str, size: int
     ) -> None:
         fields: dict[str, str] = {}
         for name, value in headers.fields:
@@ -87,7 +90,6 @@ class Http2Request(MultiplexedRequest):
         if headers.authority:
             fields["host"] = headers.authority
         body = Body(headers.content_length, partial(_resume_body, connection, stream_id))
-        target = escape_non_ascii(headers.path.encode("latin-1"))
         super().__init__(headers.method, target, fields, body, connection.transport)
         self._connection = connection
         self._stream_id = stream_id

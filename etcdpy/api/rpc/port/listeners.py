@@ -12,6 +12,7 @@ import sys
 import time
 from collections import Counter
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -104,10 +105,13 @@ class Listeners:
             router.clock = time.perf_counter
         self.http, self._metrics_http = (HttpServer(one.handle, self._report) for one in (site, metrics_site))
         report = OverloadReport(router.backpressure, log, self._loop.time)
+        # A separate budget, so that neither port can lock out the clients of the other.
+        metrics_limits = replace(limits, connection_bytes_total_max=limits.connection_bytes_total_max // 16)
         self.port, self._metrics_port = (
-            Port(router, self._deadlines, http2_limits(config), limits, http, self._loop, report)
-            for http in (self.http, self._metrics_http)
+            Port(router, self._deadlines, http2_limits(config), own_limits, http, self._loop, report)
+            for http, own_limits in ((self.http, limits), (self._metrics_http, metrics_limits))
         )
+        self.http.memory, self._metrics_http.memory = self.port.memory, self._metrics_port.memory
         self._metrics_servers: list[asyncio.Server] = []
         self._servers: list[asyncio.Server] = []
         self._paths: list[str] = []
@@ -265,5 +269,6 @@ def port_limits(config: Config) -> PortLimits:
         connections_max=client_connections_max(),
         receive_bytes_max=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
         request_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
+        connection_bytes_total_max=max(memory // 2, 2 * HELD_BYTES_MIN),
         response_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
     )

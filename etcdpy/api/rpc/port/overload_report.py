@@ -36,6 +36,7 @@ class Reason(Enum):
     FLOOD = "closed the connection of a client that exceeded an HTTP/2 limit"
     TOO_MANY_CONNECTIONS = "refused a connection because there are too many"
     IDLE_CONNECTION = "closed an idle connection to make room for a new one"
+    CONNECTION_MEMORY = "closed a connection because connections use too much memory"
 
 
 class Delay(Enum):

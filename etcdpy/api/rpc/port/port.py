@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from heapq import nsmallest
 from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
@@ -17,6 +18,7 @@ from etcdpy.api.rpc.port.connection import Connection, FlushQueue, peer_name
 from etcdpy.api.rpc.port.overload_report import OverloadReport, Reason
 from etcdpy.config.logs.logger import Logger
 from etcdpy.foundation.metrics import Family
+from etcdpy.net.connection_memory import ConnectionMemory
 from etcdpy.net.http1.connection import ServerConnection
 from etcdpy.server.base.scheduler import Work
 
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.request_headers import Routes
     from etcdpy.api.rpc.grpc.router import Router
     from etcdpy.api.rpc.port.timer_wheel import TimerWheel
+    from etcdpy.net.connection_memory import Holder
     from etcdpy.net.http1.server import HttpServer
     from etcdpy.net.http2 import Limits
 
@@ -35,6 +38,8 @@ if TYPE_CHECKING:
 # The most idle connections to close at once when the connection limit is reached. Their file descriptors are
 # not released immediately.
 IDLE_CLOSED_MAX: Final = 50
+# After a search has found no idle connection, the next one waits this long per 1,000 connections.
+IDLE_SEARCH_PAUSE_S: Final = 0.02
 REQUEST_BYTES_MIN: Final = 128 * 1024
 # Under memory pressure, a connection with less unread data than this stays open: closing it frees too little.
 CLOSED_BYTES_MIN: Final = 256 * 1024
@@ -83,6 +88,8 @@ class PortLimits:
     Flow control holds back large requests long before the budget is reached. Above the budget, each
     connection may still use an equal share of it.
     """
+    connection_bytes_total_max: int = 2 * 1024 * 1024 * 1024
+    """Memory budget for the connections, including their requests. See `net.connection_memory`."""
     response_bytes_total_max: int = 2 * 1024 * 1024 * 1024
     """Memory budget for all unread responses. `rpc.grpc.backpressure` divides it among clients."""
     handshake_seconds: float = 10.0
@@ -96,6 +103,7 @@ class Port:
 
     Attributes:
         connections: all registered connections.
+        memory: the memory budget of the connections.
         flush_queue: connections with data to write.
         refused: the number of connections rejected because the port was full or closing.
         report: reports slowed and disconnected clients to the operator.
@@ -126,12 +134,19 @@ class Port:
         self.loop = loop
         self.flush_queue = FlushQueue(loop)
         self.connections: set[PortConnection] = set()
+        self.memory = ConnectionMemory(
+            limits.connection_bytes_total_max,
+            partial(_report_eviction, self.report),
+            router.forget_ended_streams,
+        )
         self.refused = 0
         self.floods = Work("floods")
         self.paused_s = 0.0
         self._created_at = loop.time()
         self._tick_due_at = inf
         self._narrowed_at = -inf
+        self._idle_search_at = -inf
+        self._anonymous_request_bytes = 0
         self._is_closing = False
         self._empty = asyncio.Event()
 
@@ -151,7 +166,7 @@ class Port:
         At the connection limit, idle connections are evicted, so that they cannot lock out health probes or
         active clients.
         """
-        is_full = len(self.connections) >= self.limits.connections_max
+        is_full = len(self.connections) >= self.limits.connections_max or self.memory.is_full
         if self._is_closing or (is_full and not self._close_idle()):
             self.refused += 1
             if not self._is_closing:
@@ -161,16 +176,27 @@ class Port:
         return True
 
     def _close_idle(self) -> bool:
-        """Close some of the connections that have been idle longest; return whether there were any."""
-        latest = self.loop.time() - self.limits.idle_seconds_min
+        """Close some of the connections that have been idle longest; return whether there were any.
+
+        Connections with a login stay while they are a minority, so that strangers cannot displace users.
+        """
+        now = self.loop.time()
+        if now < self._idle_search_at:
+            return False
+        latest = now - self.limits.idle_seconds_min
+        candidates = [one for one in self.connections if not (isinstance(one, Connection) and one.has_login)]
+        if 2 * len(candidates) <= len(self.connections):
+            candidates = list(self.connections)
         # The index breaks ties, because connections cannot be compared.
-        idle = [(one.idle_since or latest, number, one) for number, one in enumerate(self.connections)]
+        idle = [(one.idle_since or latest, number, one) for number, one in enumerate(candidates)]
         idle = [entry for entry in idle if entry[0] < latest]
         # Close several at once, because each search scans all connections.
         for _, _, connection in nsmallest(min(len(self.connections) // 100 + 1, IDLE_CLOSED_MAX), idle):
             self.connections.discard(connection)
             self.report.ended(Reason.IDLE_CONNECTION, _address_of(connection))
             connection.abort()
+        if not idle:
+            self._idle_search_at = now + len(self.connections) // 1000 * IDLE_SEARCH_PAUSE_S
         return bool(idle)
 
     def remove(self, connection: PortConnection) -> None:
@@ -184,15 +210,16 @@ class Port:
         self.connections.remove(connection)
         self.connections.add(successor)
 
-    def accepts_requests(self, size: int) -> bool:
+    def accepts_requests(self, size: int, has_login: bool = False) -> bool:
         """Return whether one connection may hold `size` bytes of unfinished requests.
 
         This is allowed if the port's total is within budget. Otherwise `size` must not exceed an equal share
-        of the budget or two initial stream windows, whichever is larger.
+        of the budget or two initial stream windows, whichever is larger. For a client with a login, the
+        total excludes the requests that clients without one had at the last tick.
         """
         limit = self.limits.request_bytes_total_max
         return (
-            self.request_bytes <= limit
+            self.request_bytes - (self._anonymous_request_bytes if has_login else 0) <= limit
             or size <= REQUEST_BYTES_MIN
             or size * max(1, len(self.connections)) <= limit
         )
@@ -246,8 +273,12 @@ class Port:
     def tick(self, now: float) -> None:
         """Check the timeouts of all connections and of waiting calls. Called about once a second."""
         shared = self.backpressure
+        anonymous_bytes = 0
         for connection in list(self.connections):
             connection.tick(now)
+            if isinstance(connection, Connection) and connection.grpc and not connection.has_login:
+                anonymous_bytes += connection.grpc.request_bytes
+        self._anonymous_request_bytes = anonymous_bytes
         self.enforce_response_limit()
         self._close_unread_http(now)
         self._abort_slow_requests(now)
@@ -293,6 +324,12 @@ class Port:
         for name, what, used, limit in (
             ("connections", "Open client connections", len(self.connections), limits.connections_max),
             (
+                "connection_bytes",
+                "Memory of client connections, including their requests",
+                self.memory.used,
+                self.memory.bytes_max,
+            ),
+            (
                 "request_bytes",
                 "Bytes of unanswered requests",
                 self.request_bytes,
@@ -330,6 +367,12 @@ class Port:
                 pass
 
 
-def _address_of(connection: PortConnection) -> str:
+def _report_eviction(report: OverloadReport, holder: Holder) -> None:
+    report.ended(
+        Reason.CONNECTION_MEMORY, _address_of(holder), detail=f"it held {holder.counted_bytes} bytes"
+    )
+
+
+def _address_of(connection: object) -> str:
     """Return the client's address, or an empty string during the TLS handshake."""
     return peer_name(connection.transport) if isinstance(connection, Connection | ServerConnection) else ""

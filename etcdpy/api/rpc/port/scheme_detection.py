@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.api.rpc.port.connection import CONNECTION_BYTES
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -20,6 +22,9 @@ TLS_HANDSHAKE = 0x16
 
 class UndecidedConnection(asyncio.Protocol):
     """A connection that has not sent data yet. Its first byte selects the TLS or plaintext protocol."""
+
+    counted_bytes = held_bytes = 0
+    has_login = False
 
     def __init__(
         self, port: Port, plain: Callable[[], asyncio.Protocol], secure: Callable[[], asyncio.Protocol]
@@ -34,13 +39,16 @@ class UndecidedConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which bounds the number of connections."""
         self._transport = transport
-        if not self._port.add(self, transport):
+        if self._port.add(self, transport):
+            self._port.memory.add(self, CONNECTION_BYTES)
+        else:
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
         """Create the selected protocol and hand the connection over."""
         transport = self._transport
         self._port.remove(self)
+        self._port.memory.remove(self)
         successor = (self._secure if data[0] == TLS_HANDSHAKE else self._plain)()
         transport.set_protocol(successor)
         successor.connection_made(transport)
@@ -50,6 +58,7 @@ class UndecidedConnection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """Deregister from the port."""
         self._port.remove(self)
+        self._port.memory.remove(self)
 
     def tick(self, now: float) -> None:
         """Close the connection if it has sent nothing within the preface timeout."""
@@ -58,6 +67,12 @@ class UndecidedConnection(asyncio.Protocol):
 
     def shutdown(self) -> None:
         """Close immediately, since no request is running."""
+        self.abort()
+
+    def drop_caches(self) -> None:
+        """Do nothing, since nothing has been received."""
+
+    def evict(self) -> None:
         self.abort()
 
     def abort(self) -> None:

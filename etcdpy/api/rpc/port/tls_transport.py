@@ -5,6 +5,9 @@ unfinished handshakes or time them out. The two event loops also behave differen
 connection with the port as soon as it is accepted. OpenSSL works on two memory buffers, for incoming and
 outgoing data. A `Connection` is created after the handshake.
 
+Such a buffer never shrinks, so the connections of a listener share one pair. Both are emptied after every
+call of OpenSSL, even a failed one, before any other code runs (`_empty_buffers`).
+
 A handshake takes one or two milliseconds, and thousands may start at once. New handshakes therefore wait in a
 `CallerQueue`, so no work is spent on clients that give up while queued. Once the server has answered the
 ClientHello, the rest of the handshake bypasses the queue, so that the work already done is not wasted.
@@ -16,7 +19,7 @@ import asyncio
 import ssl
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from etcdpy.api.rpc.port.connection import TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
+from etcdpy.api.rpc.port.connection import CONNECTION_BYTES, TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
 from etcdpy.api.rpc.port.tls import ClientRejected, RejectionLog
 from etcdpy.server.requests.caller_queue import CallerQueue
 
@@ -38,6 +41,16 @@ RECORD_OVERHEAD_BYTES: Final = 2048
 RECORD_HEADER_BYTES: Final = 5
 # Maximum consecutive TLS records without application data, such as key updates. Go has the same limit.
 EMPTY_RECORDS_MAX: Final = 16
+# Approximate memory of OpenSSL's state for a connection, and what a running handshake adds to it.
+TLS_BYTES: Final = 20 * 1024
+HANDSHAKE_BYTES: Final = 48 * 1024
+# OpenSSL allocates up to this much as soon as it has read the length of a handshake message.
+PARTIAL_MESSAGE_BYTES: Final = 176 * 1024
+# OpenSSL keeps parts of the client's handshake, such as certificates, in parsed form.
+MEMORY_PER_HANDSHAKE_BYTE: Final = 3
+# While memory is short, only this many handshakes run at once. The queue is checked every `SHORT_RETRY_S`.
+SHORT_HANDSHAKES_MAX: Final = 64
+SHORT_RETRY_S: Final = 0.02
 
 
 class TlsListener:
@@ -50,6 +63,10 @@ class TlsListener:
         self.rejections = RejectionLog(log, port.loop.time)
         self.waiting: CallerQueue[TlsTransport] = CallerQueue(port.loop.time)
         """Connections whose ClientHello has not been answered."""
+        self.running: set[TlsTransport] = set()
+        """Connections whose handshake has started, but not ended."""
+        self.incoming = ssl.MemoryBIO()
+        self.outgoing = ssl.MemoryBIO()
         self._is_scheduled = False
         self._has_accepted = False
 
@@ -76,6 +93,8 @@ class TlsListener:
         if self._has_accepted and loop.time() < until:
             self._has_accepted = False
             loop.call_soon(self._accept_others, until)
+        elif self.port.memory.is_short and len(self.running) >= SHORT_HANDSHAKES_MAX:
+            loop.call_later(SHORT_RETRY_S, self._schedule)
         else:
             self.port.work.run(self._start_next)
 
@@ -97,8 +116,10 @@ class TlsTransport(asyncio.Protocol):
         "_closed_at",
         "_empty_records",
         "_encrypted",
+        "_handshake_bytes",
         "_has_answered",
         "_has_ended",
+        "_has_partial_message",
         "_incoming",
         "_is_reading",
         "_is_waiting",
@@ -110,13 +131,14 @@ class TlsTransport(asyncio.Protocol):
         "_queued_at",
         "_raw",
         "_tls",
+        "counted_bytes",
     )
 
     def __init__(self, listener: TlsListener) -> None:
         self._listener = listener
         self._raw: asyncio.Transport
-        self._incoming = ssl.MemoryBIO()
-        self._outgoing = ssl.MemoryBIO()
+        self._incoming = listener.incoming
+        self._outgoing = listener.outgoing
         self._tls: ssl.SSLObject  # created by `start_handshake`
         self._protocol: Any = None  # None during the handshake
         self._is_reading = True
@@ -127,6 +149,9 @@ class TlsTransport(asyncio.Protocol):
         self._empty_records = 0
         self._has_answered = False
         self._has_ended = False
+        self._handshake_bytes = 0
+        self._has_partial_message = False
+        self.counted_bytes = 0
         self._opened_at = self._queued_at = listener.port.loop.time()
         self._port_paused_s = listener.port.paused_s
         self._closed_at: float | None = None
@@ -136,7 +161,9 @@ class TlsTransport(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which limits the number of connections."""
         self._raw = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
-        if not self._listener.port.add(self, transport):
+        if self._listener.port.add(self, transport):
+            self._listener.port.memory.add(self, TLS_BYTES + CONNECTION_BYTES)
+        else:
             self.abort()
 
     def data_received(self, data: bytes) -> None:
@@ -156,6 +183,7 @@ class TlsTransport(asyncio.Protocol):
             if self not in self._listener.waiting:
                 self._queued_at = self._listener.port.loop.time()
                 self._listener.enqueue(self)
+        self._count_memory()
 
     def start_handshake(self) -> None:
         """Process the buffered ClientHello. Time spent queued does not count towards the timeout."""
@@ -165,6 +193,7 @@ class TlsTransport(asyncio.Protocol):
         if not hasattr(self, "_tls"):
             context = self._listener.tls.context
             self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+            self._listener.running.add(self)
         self._continue()
 
     def _decrypt(self) -> None:
@@ -178,12 +207,11 @@ class TlsTransport(asyncio.Protocol):
             end = _record_end(encrypted, position)
             if not end or not self._is_reading or self._closed_at is not None:
                 break
-            self._incoming.write(encrypted[position:end])
-            position = end
+            record, position = encrypted[position:end], end
             if self._protocol is None:
-                self._continue_handshake()
+                self._continue_handshake(record)
             else:
-                piece = self._read_record()
+                piece = self._read_record(record)
                 if piece:
                     pieces.append(piece)
         else:
@@ -191,8 +219,6 @@ class TlsTransport(asyncio.Protocol):
         self._encrypted = encrypted[position:]
         if pieces:
             self._protocol.data_received(pieces[0] if len(pieces) == 1 else b"".join(pieces))
-        if self._outgoing.pending:
-            self._send()
         if self._has_ended and self._closed_at is None:
             self._protocol.eof_received()
             self.close()
@@ -210,10 +236,12 @@ class TlsTransport(asyncio.Protocol):
         if self._is_reading:
             self._raw.resume_reading()
             self._decrypt()
+            self._count_memory()
 
-    def _read_record(self) -> bytes:
-        """Return the plaintext of the record that was just fed to OpenSSL."""
+    def _read_record(self, record: bytes) -> bytes:
+        """Return the plaintext of a record."""
         try:
+            self._incoming.write(record)
             piece = self._tls.read(RECORD_BYTES)
             self._has_ended = not piece
             self._empty_records = 0
@@ -227,23 +255,28 @@ class TlsTransport(asyncio.Protocol):
             return b""
         except ssl.SSLError:
             pass
+        finally:
+            self._empty_buffers()
         # Nothing after a damaged record can be decrypted. The data before it is still delivered.
         self._raw.abort()
         self._closed_at = self._listener.port.loop.time()
         return b""
 
-    def _continue_handshake(self) -> None:
+    def _continue_handshake(self, record: bytes) -> None:
+        self._handshake_bytes += len(record)
         try:
+            self._incoming.write(record)
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
-            self._has_answered |= self._outgoing.pending > 0
-            self._send()
+            self._has_partial_message = not self._outgoing.pending
+            self._has_answered |= not self._has_partial_message
             return
         except ssl.SSLError as error:
-            self._send()  # send the TLS alert
+            self._empty_buffers()  # send the TLS alert
             self._reject(str(error))
             return
-        self._send()
+        finally:
+            self._empty_buffers()
         try:
             name = self._listener.tls.client_name(self._tls)
         except ClientRejected as error:
@@ -253,6 +286,8 @@ class TlsTransport(asyncio.Protocol):
         connection = Connection(listener.port, listener.protocols, is_secure=True, certificate_name=name)
         self._listener.port.replace(self, connection)
         self._protocol = connection
+        listener.running.discard(self)
+        listener.port.memory.add(self, TLS_BYTES)
         connection.start(cast("asyncio.Transport", self))
 
     def _reject(self, reason: str) -> None:
@@ -260,9 +295,18 @@ class TlsTransport(asyncio.Protocol):
         self._closed_at = self._listener.port.loop.time()
         self._raw.close()
 
-    def _send(self) -> None:
-        if self._outgoing.pending and not self._raw.is_closing():
-            self._raw.write(self._outgoing.read())
+    def _empty_buffers(self) -> None:
+        """Send OpenSSL's output, and discard the input that it has left after an error."""
+        try:
+            if self._incoming.pending:
+                self._incoming.read()
+            data = self._outgoing.read()
+        except MemoryError:
+            while self._incoming.read(256) or self._outgoing.read(256):
+                pass
+            raise
+        if data and not self._raw.is_closing():
+            self._raw.write(data)
 
     def eof_received(self) -> bool:
         """Handle the client closing its socket, with or without a close_notify alert."""
@@ -282,15 +326,43 @@ class TlsTransport(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         """Notify the protocol of the lost connection, or log the unfinished handshake."""
+        self._listener.port.memory.remove(self)
         if self._protocol is not None:
             self._protocol.connection_lost(error)
         else:
             if self._closed_at is None:
                 self._listener.rejections.add(self._raw.get_extra_info("peername"), str(error or "EOF"))
             self._listener.waiting.discard(self)
+            self._listener.running.discard(self)
             self._listener.port.remove(self)
         self._closed_at = self._opened_at
         self._protocol = None  # break the reference cycle to free OpenSSL's buffers now
+
+    # Memory. The protocol counts its own.
+
+    def _count_memory(self) -> None:
+        if self.held_bytes != self.counted_bytes:
+            self._listener.port.memory.check(self)
+
+    @property
+    def held_bytes(self) -> int:
+        """The approximate memory of the undecrypted data and of the handshake."""
+        size = len(self._encrypted) + self._handshake_bytes * MEMORY_PER_HANDSHAKE_BYTE
+        if self._protocol is None and self in self._listener.running:
+            size += HANDSHAKE_BYTES + (PARTIAL_MESSAGE_BYTES if self._has_partial_message else 0)
+        return size
+
+    @property
+    def has_login(self) -> bool:
+        """Whether the protocol has seen a login."""
+        return self._protocol is not None and bool(self._protocol.has_login)
+
+    def drop_caches(self) -> None:
+        """Do nothing: this layer has no caches."""
+
+    def evict(self) -> None:
+        """Close at once, which frees the buffer."""
+        self.abort()
 
     # Called by the port during the handshake.
 
@@ -320,9 +392,11 @@ class TlsTransport(asyncio.Protocol):
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         """Encrypt and send data."""
         if self._closed_at is None and data:
-            written = self._tls.write(data)
+            try:
+                written = self._tls.write(data)
+            finally:
+                self._empty_buffers()
             assert written == len(data), (written, len(data))
-            self._send()
 
     def close(self) -> None:
         """Send pending data and a close_notify alert, then close without waiting for the client's alert."""
@@ -332,11 +406,13 @@ class TlsTransport(asyncio.Protocol):
             self._tls.unwrap()
         except ssl.SSLError:
             pass  # OpenSSL has written our close_notify and is waiting for the client's
-        self._send()
+        finally:
+            self._empty_buffers()
         self._closed_at = self._listener.port.loop.time()
         self._raw.close()
 
     def abort(self) -> None:
+        self._encrypted = b""
         if self._closed_at is None:
             self._closed_at = self._listener.port.loop.time()
         self._raw.abort()
