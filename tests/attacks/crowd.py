@@ -36,6 +36,15 @@ class Client(asyncio.Protocol):
         self.is_open = False
 
 
+class ResumingContext(ssl.SSLContext):
+    """Resumes one TLS 1.2 session. Full handshakes would take minutes of CPU time."""
+
+    session: ssl.SSLSession | None = None
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        return super().wrap_bio(*arguments, **options, session=self.session)
+
+
 @contextmanager
 def crowd(port: int, count: int, data: bytes, *, is_secure: bool) -> Iterator[Callable[[bytes], int]]:
     """Connect to a loopback port. Yield a function that counts the open connections that received a text."""
@@ -58,7 +67,8 @@ async def _connect(port: int, count: int, data: bytes, is_secure: bool) -> int:
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     asyncio.sslproto.SSLProtocol.max_size = 4096  # the usual buffer takes 256 KiB for each connection
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls = ResumingContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.maximum_version = ssl.TLSVersion.TLSv1_2
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     loop, numbers = asyncio.get_running_loop(), iter(range(count))
 
@@ -69,6 +79,8 @@ async def _connect(port: int, count: int, data: bytes, is_secure: bool) -> int:
                     transport, client = await loop.create_connection(
                         Client, "127.0.0.1", port, family=socket.AF_INET, ssl=tls if is_secure else None
                     )
+                if is_secure and tls.session is None:
+                    tls.session = transport.get_extra_info("ssl_object").session
                 _clients.append(client)
                 transport.write(data)
 
