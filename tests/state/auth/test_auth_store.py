@@ -96,6 +96,17 @@ def test_user_without_options_is_loaded(backend: Backend) -> None:
     assert store.user_get(pb.AuthUserGetRequest(name="old")).roles == []
 
 
+def test_missing_role_of_a_stored_user_is_skipped(backend: Backend) -> None:
+    backend.put(Bucket.AUTH_USERS, b"ann", User(name=b"ann", roles=[b"lost", b"r"]).SerializeToString())
+    store = open_store(backend)
+    enable(store)
+    store.role_add(pb.AuthRoleAddRequest(name="r"))
+    grant(store, "r", b"k")
+    store.check_read(AuthInfo("ann", store.revision), b"k")
+    with pytest.raises(PermissionDenied):
+        store.check_read(AuthInfo("ann", store.revision), b"l")
+
+
 def test_permission_replaces_only_the_first_one_with_its_key(store: AuthStore) -> None:
     store.role_add(pb.AuthRoleAddRequest(name="r"))
     for key, range_end, kind in (
