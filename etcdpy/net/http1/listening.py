@@ -8,6 +8,7 @@ import ipaddress
 import os
 import socket
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.state.cluster.urls import is_ip
@@ -65,10 +66,14 @@ async def bind(
         for neighbor in neighbors if len(hosts) > 1 else ():
             taken = await existing_addresses(neighbor)
             hosts[1:] = [one for one in hosts[1:] if one not in taken]
-    with naming_address(f"tcp {join_host_port(host, port)}"):
-        server = await asyncio.get_running_loop().create_server(
-            factory, hosts, port, start_serving=False, **options
-        )
+    create = partial(asyncio.get_running_loop().create_server, factory, start_serving=False, **options)
+    with naming_address(f"tcp {join_host_port(host if is_wildcard(host) else hosts[0], port)}"):
+        try:
+            server = await create(hosts, port)
+        except OSError:
+            if len(hosts) == 1 or is_wildcard(host):
+                raise
+            server = await create(hosts[:1], port)  # etcd needs only the first address of a name
     for listening in server.sockets:
         enable_keepalive(listening)  # accepted sockets inherit it
     return server

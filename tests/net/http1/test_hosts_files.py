@@ -52,3 +52,10 @@ def test_the_error_names_an_address_that_is_taken():
         port = taken.getsockname()[1]
         with pytest.raises(OSError, match=f"listen tcp 127.0.0.1:{port}: bind: address already in use"):
             listen(["127.0.0.1"], port, [])
+
+
+@pytest.mark.skipif(not HAS_IPV6, reason="this machine has no ::1")
+def test_a_name_does_without_a_second_address_that_is_taken():
+    (port,) = free_ports(1)
+    with socket.create_server(("::1", port), family=socket.AF_INET6):
+        assert listen(["localhost"], port, ["::1", "127.0.0.1"]) == ["127.0.0.1"]
