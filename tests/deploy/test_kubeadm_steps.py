@@ -33,7 +33,7 @@ sync() { step; }
 FAKE_TOOL = """
 etcdutl() {
   for flag; do case $flag in --data-dir=*) target=${flag#*=};; esac; done
-  grep -q bbolt /var/lib/etcd/member/db && mkdir $target && step && mkdir $target/member &&
+  grep -q bbolt /var/lib/etcd/member/db && mkdir -p $target && step && mkdir $target/member &&
   command sed s/bbolt/lmdb/ /var/lib/etcd/member/db >$target/member/db
 }
 """
@@ -88,6 +88,15 @@ def test_conversion_can_be_repeated_after_trouble_at_any_step(tmp_path, trouble,
     node.paste(FAKE_TOOL + CONVERT)
     assert node.state() == ("etcdpy-image", "lmdb 1")
     assert list(node.data.parent.iterdir()) == [node.data]
+
+
+def test_a_log_on_another_disk_is_refused_before_the_member_stops(tmp_path):
+    node = Node(tmp_path)
+    (node.data / "member").mkdir()
+    (node.data / "member/db").write_text("bbolt 1")
+    (node.data / "member/wal").symlink_to(tmp_path)
+    assert node.paste(FAKE_TOOL + CONVERT) == 1
+    assert node.state() == ("etcd-image", "bbolt 1")
 
 
 @pytest.mark.parametrize(("build", "code"), [("etcdpy-0.6.0", 0), ("d2809cf", 1)])
