@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.commands.utl import main as utl
 from etcdpy.storage import wal
-from etcdpy.storage.backend import Backend, Bucket, replacement
+from etcdpy.storage.backend import Backend, BackendError, Bucket, replacement
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
 
 
@@ -91,7 +91,8 @@ def test_the_old_file_stays_in_use_after_a_failed_rename(backend, monkeypatch, n
 def test_the_tools_name_a_copy_that_could_not_take_its_place(backend, monkeypatch, tmp_path, capsys, command):
     fail_renames(monkeypatch, lambda source, target: target == "db")
     assert "refused" in str(defragment(backend))
-    backend.abandon()
+    with pytest.raises(BackendError, match="restart this member"):
+        backend.close()
     assert utl.main([word.format(tmp_path) for word in command.split()]) == 1
     assert f"rename {backend.path}.defragmented to {backend.path}" in capsys.readouterr().err
 

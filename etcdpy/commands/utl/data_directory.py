@@ -15,6 +15,7 @@ and moved one by one. Renaming the database completes the operation.
 
 from __future__ import annotations
 
+import os
 import shutil
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -33,6 +34,7 @@ from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError, Bucket
+from etcdpy.storage.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -67,19 +69,24 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
     """Yield the layout of a temporary directory, and move its files to `layout` when the block succeeds.
 
     Raises:
-        CommandError: the directory is not empty, or a file cannot be written.
+        CommandError: the directory is not empty or in use, or a file cannot be written.
     """
+    _require_absent(layout)
     member_dir = layout.data_dir / MEMBER_DIRECTORY
     has_member_dir = member_dir.exists()
     staging_dir = (layout.snap_dir if has_member_dir else layout.data_dir) / STAGING_NAME
-    _require_absent(layout, staging_dir)
-    is_wal_inside = layout.wal_dir == member_dir / "wal" and not has_member_dir
+    is_wal_inside = layout.wal_dir.resolve() == (member_dir / "wal").resolve() and not has_member_dir
     wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
     staging = Layout(staging_dir, wal_parent / "wal")
     needed = {one for path in (staging.snap_dir, wal_parent) for one in (path, *path.parents)}
     created = [path for path in needed if not path.exists()]
-    with DeferredSignals() as signals:
+    moved: list[Path] = []
+    with DeferredSignals() as signals, _claimed(layout.data_dir):
+        _require_absent(layout)  # another run may have finished meanwhile
         try:
+            # Keep the staging directory until a run succeeds, so that no member starts here without data.
+            _empty(staging_dir)
+            _empty(wal_parent)
             make_directories(staging.snap_dir)
             make_directories(wal_parent)
             with signals.interruptible():
@@ -88,20 +95,26 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
             sync_path(staging.snap_dir)
             sync_path(staging_dir / MEMBER_DIRECTORY)
             if not is_wal_inside:
-                _move_segments(staging.wal_dir, layout.wal_dir)
+                _move(_log_files(staging.wal_dir), layout.wal_dir, moved)
             if has_member_dir:
-                _move_database(staging, layout)
+                _move(list(staging.snap_dir.glob("*.snap")), layout.snap_dir, moved)
+                _move([staging.backend], layout.snap_dir, moved)
             else:
                 (staging_dir / MEMBER_DIRECTORY).rename(member_dir)
         except BaseException as error:
-            _empty(staging_dir)
-            _remove_directories(created)
+            with suppress(OSError):  # if a moved file stays, the staging directory must stay too
+                for path in reversed(moved):
+                    path.unlink()
+                _empty(wal_parent)
+                _empty(staging_dir)
+                _remove_directories(created)
             if isinstance(error, OSError) and error.filename is None and error.strerror:
                 raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
             raise
-        sync_path(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
+        sync_path(layout.backend)
         shutil.rmtree(staging_dir)
         sync_path(staging_dir.parent)
+        shutil.rmtree(wal_parent, ignore_errors=True)
 
 
 def create_log(layout: Layout, identity: Identity) -> wal.Log:
@@ -143,25 +156,36 @@ def record_origin(layout: Layout) -> None:
     wal.replace_file(wal.RealFiles(), layout.wal_dir / ORIGIN_NAME, encode_id(origin))
 
 
-def _require_absent(layout: Layout, staging_dir: Path) -> None:
-    """Remove the leftovers of an unfinished run. Raise CommandError if the directories hold other files."""
+@contextmanager
+def _claimed(directory: Path) -> Iterator[None]:
+    """Create and lock a directory. A second run would replace the staged files with its unfinished ones."""
+    make_directories(directory)
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        with suppress(OSError):  # not every file system can lock a directory
+            if not try_lock(descriptor, directory):
+                raise CommandError(f'data-dir "{directory}" is being written by another command')
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _require_absent(layout: Layout) -> None:
+    """Raise CommandError if the directories hold other files than those of an unfinished run."""
     if _is_occupied(layout.data_dir, layout):
         raise CommandError(f'data-dir "{layout.data_dir}" not empty or could not be read')
     if _is_occupied(layout.wal_dir, layout):
         raise CommandError(f'wal-dir "{layout.wal_dir}" exists')
-    # Keep the staging directory until a run succeeds, so that a member cannot start here with no data.
-    _empty(staging_dir)
-    if layout.wal_dir != staging_dir.parent:
-        shutil.rmtree(layout.wal_dir / STAGING_NAME, ignore_errors=True)
 
 
 def _is_occupied(path: Path, layout: Layout) -> bool:
     """Return whether `path` holds anything but new volumes at the layout's directories, and staged files."""
     if not path.is_dir():
         return path.exists()
-    own = (layout.snap_dir.parent, layout.snap_dir, layout.wal_dir)
+    own = {one.resolve() for last in (layout.snap_dir, layout.wal_dir) for one in (last, *last.parents)}
+    own -= {path.resolve(), *path.resolve().parents}  # a link may lead back
     return any(
-        one not in own or _is_occupied(one, layout)
+        one.resolve() not in own or _is_occupied(one, layout)
         for one in path.iterdir()
         if one.name != STAGING_NAME and one.name not in VOLUME_NAMES
     )
@@ -189,24 +213,18 @@ def _remove_directories(created: list[Path]) -> None:
                 path.rmdir()
 
 
-def _move_database(staged: Layout, target: Layout) -> None:
-    """Move the Raft snapshot to its final directory, and then the database."""
-    for snapshot in sorted(staged.snap_dir.glob("*.snap")):
-        snapshot.rename(target.snap_dir / snapshot.name)
-    sync_path(target.snap_dir)
-    staged.backend.rename(target.backend)
-    sync_path(target.snap_dir)
-
-
-def _move_segments(staged: Path, target: Path) -> None:
-    """Move the WAL segments and the origin to their final directory.
+def _log_files(directory: Path) -> list[Path]:
+    """Return the WAL segments and the origin, in the order in which they must be moved.
 
     The newest segment is moved first, because a reader can detect missing segments at the start of a log but
     not at the end.
     """
-    for segment in sorted(staged.glob("*.wal"), reverse=True):
-        segment.rename(target / segment.name)
-    if (staged / ORIGIN_NAME).exists():
-        (staged / ORIGIN_NAME).rename(target / ORIGIN_NAME)
-    shutil.rmtree(staged.parent)
-    sync_path(target)
+    return [*sorted(directory.glob("*.wal"), reverse=True), *directory.glob(ORIGIN_NAME)]
+
+
+def _move(files: list[Path], directory: Path, moved: list[Path]) -> None:
+    """Move files into a directory durably, and add each new path to `moved`."""
+    for file in files:
+        target = file.rename(directory / file.name)
+        moved.append(target)
+    sync_path(directory)

@@ -28,7 +28,7 @@ from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendCorrupt, BackendError, Bucket
-from etcdpy.storage.backend.replacement import unplaced_copy
+from etcdpy.storage.backend.replacement import complete_path, unplaced_copy
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -76,8 +76,7 @@ def check_is_placed(database: Path) -> None:
     """Raise CommandError if the database is missing only because its replacement was interrupted."""
     if (copy := unplaced_copy(database)) is not None:
         raise CommandError(
-            f"a defragmentation was interrupted, and nothing is lost: rename {copy} to {database}, "
-            "or start the member once"
+            f"a defragmentation was interrupted, and nothing is lost: rename {copy} to {database}"
         )
 
 
@@ -139,11 +138,15 @@ def rewrite_bbolt(path: Path, unlock: Callable[[], None], meta: Mapping[bytes, b
                 with suppress(OSError):  # some file systems have no modes
                     os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
                 sync_file(file.fileno())
+        staging = staging.rename(complete_path(path))
+        sync_path(path.parent)
         unlock()
         staging.rename(path)
     finally:
-        if path.exists():  # SMB deletes the target of a failed rename, and then the copy is all that is left
-            staging.unlink(missing_ok=True)
+        check_is_placed(
+            path
+        )  # SMB deletes the target of a failed rename, so the copy may be all that is left
+        staging.unlink(missing_ok=True)
     sync_path(path.parent)
 
 

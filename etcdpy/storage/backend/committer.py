@@ -19,6 +19,7 @@ import lmdb
 
 from etcdpy.storage.backend.buckets import Bucket
 from etcdpy.storage.backend.errors import BackendError, damaged, explained
+from etcdpy.storage.backend.replacement import unplaced_copy
 from etcdpy.storage.backend.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -43,6 +44,8 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
     """Write a batch atomically, in one fsynced transaction."""
     started = perf_counter()
     if not database.path.exists():
+        if unplaced_copy(database.path) is not None:
+            raise BackendError(f"a defragmentation could not replace {database.path}: restart this member")
         # Writes to a deleted file would be lost on restart, and by then the WAL entries needed to redo them
         # may have been purged.
         raise damaged(database.path, "it was removed while the member was running")

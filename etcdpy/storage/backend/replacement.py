@@ -25,7 +25,7 @@ def replace_database(old: Database, copy: Path) -> None:
     Raises:
         OSError: `old` was not replaced. If it has lost its name, the next start uses the copy.
     """
-    target, complete = old.path, _complete_path(old.path)
+    target, complete = old.path, complete_path(old.path)
     aside = None if can_rename_over_open(target) else _spent_path(target)
     copy.rename(complete)
     try:
@@ -68,7 +68,7 @@ def can_rename_over_open(path: Path) -> bool:
 
 def unplaced_copy(path: Path) -> Path | None:
     """Return the file that holds the database, if a crash during its replacement has left none at `path`."""
-    complete = _complete_path(path)
+    complete = complete_path(path)
     return complete if not path.exists() and complete.exists() else None
 
 
@@ -81,12 +81,13 @@ def finish_replacement(path: Path) -> None:
 
 def remove_leftovers(path: Path) -> None:
     """Remove the files that interrupted replacements have left beside a usable database."""
-    for one in (_complete_path(path), *path.parent.glob(f"{path.name}{COPY_SUFFIX}*")):
+    for one in (complete_path(path), *path.parent.glob(f"{path.name}{COPY_SUFFIX}*")):
         with suppress(OSError):
             one.unlink()
 
 
-def _complete_path(path: Path) -> Path:
+def complete_path(path: Path) -> Path:
+    """Return the name of a synced copy that is about to replace the file at `path`."""
     return path.parent / (path.name + COMPLETE_SUFFIX)
 
 
