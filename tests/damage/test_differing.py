@@ -88,7 +88,8 @@ def test_a_wrong_record_with_a_right_checksum_waits_for_a_person(
     with Client(wrong.endpoint) as client:
         assert "differs from the majority" in client.outcome(pb.RangeRequest(key=KEY, serializable=True)).text
     assert len(three.hashes(0)) == 2
-    assert len([error for error in three.status(wrong).errors if "data differs" in error]) == 2
+    errors = [error for error in three.status(wrong).errors if "data differs" in error]
+    assert [error.split()[-1] for error in errors] == ["[different-data]"] * 2
     three.put(b"another key", others)
 
     three.stop_member(wrong)

@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.repair.repair import SOURCES_DIFFER, UNEXPLAINED
+from etcdpy.server.repair.obstacles import SOURCES_DIFFER, UNEXPLAINED, Obstacle
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import budget
@@ -58,7 +58,7 @@ class Scenario:
         assert results[0].error is None
 
 
-def obstacle(machine: Machine) -> str | None:
+def obstacle(machine: Machine) -> Obstacle | None:
     return machine.process and machine.process.runtime.background.repair.obstacle
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.shared_flags import SHARED_FLAGS
 from etcdpy.operations.doctor.observations import Backup, Certificate, Durations, Integrity, Metrics, Volume
+from etcdpy.operations.doctor.old_texts import code_of_old_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -128,6 +129,8 @@ def _backup(value: Callable[[str], float]) -> Backup:
 
 def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) -> Integrity:
     disagreements, obstacles = series["etcdpy_db_disagreement"], series["etcdpy_db_repair_obstacle_info"]
+    obstacle = obstacles[0][0] if obstacles else {}
+    reason = obstacle.get("reason", "")
     return Integrity(
         is_damaged=value("etcdpy_db_damaged") > 0,
         is_halted=value("etcdpy_db_halted") > 0,
@@ -135,7 +138,8 @@ def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) 
         differing_peers=frozenset(int(one.get("peer", ""), 16) for one, differs in disagreements if differs),
         is_outvoted=value("etcdpy_db_outvoted") > 0,
         is_flush_stalled=value("etcdpy_db_flush_stalled") > 0,
-        obstacle=obstacles[0][0].get("reason", "") if obstacles else "",
+        obstacle=reason,
+        obstacle_code=obstacle.get("code") or code_of_old_text(reason),
         repairs=int(value("etcdpy_db_recent_repairs")),
         scrubbed_at=value("etcdpy_scrub_last_pass_timestamp_seconds"),
         scrub_findings=int(value("etcdpy_scrub_findings")),

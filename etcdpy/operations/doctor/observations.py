@@ -6,6 +6,9 @@ import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from etcdpy.operations.doctor.old_texts import code_of_old_text
+from etcdpy.server.report.status_codes import StatusCode, code_of
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -81,6 +84,7 @@ class Integrity:
         is_outvoted: a majority of the voters agree with each other and contradict this member.
         is_flush_stalled: a flush hangs and holds back writes.
         obstacle: why the damage is not being repaired, and what the operator can do.
+        obstacle_code: the code of that text (see `server.repair.obstacles`).
         repairs: the number of repairs within the last day.
         scrubbed_at: when the scrubber's last pass ended, or 0 if none has.
     """
@@ -92,6 +96,7 @@ class Integrity:
     is_outvoted: bool = False
     is_flush_stalled: bool = False
     obstacle: str = ""
+    obstacle_code: str = ""
     repairs: int = 0
     scrubbed_at: float = 0.0
     scrub_findings: int = 0
@@ -268,13 +273,14 @@ class Contact:
         if self.metrics is not None:
             return self.metrics.integrity
         return Integrity(
-            is_damaged=self.has_error("etcdserver: damaged database"),
-            is_flush_stalled=self.has_error("etcdserver: the database's flush has stalled"),
+            is_damaged=self.has_error(StatusCode.DAMAGED),
+            is_flush_stalled=self.has_error(StatusCode.STALLED),
         )
 
-    def has_error(self, start: str) -> bool:
-        """Return whether the status has an error that begins with a text."""
-        return self.status is not None and any(error.startswith(start) for error in self.status.errors)
+    def has_error(self, code: StatusCode) -> bool:
+        """Return whether the status has an error with a code."""
+        errors = () if self.status is None else self.status.errors
+        return any((code_of(error) or code_of_old_text(error)) == code for error in errors)
 
     @property
     def view(self) -> RaftView:

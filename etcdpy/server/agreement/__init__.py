@@ -3,13 +3,15 @@
 A member cannot see all of its own faults: after a stale page, bad memory or a bug it writes wrong records
 with right checksums. Nothing of a comparison goes into the Raft log.
 
-    trail         the revision and a running digest after each applied entry; compared every second or two
-    sum_scans     a digest of all stored checksums, for what was applied before a start or a snapshot
-    hashes        HashKV, for etcd, for earlier releases, and where the checksums cannot be compared
-    comparison    the task that runs these comparisons; `peer` has its state for each peer
-    standing      what follows from their results: stepping aside, an urgent scrub, and who may repair whom
-    disagreement  the known differences, their file, and the rules that count a majority
-    copies        whether a member may send its database
+    trail          the revision and a running digest after each applied entry; compared every second or two
+    sum_scans      a digest of all stored checksums, for what was applied before a start or a snapshot
+    hashes         HashKV, for etcd, for earlier releases, and where the checksums cannot be compared
+    comparison     the task that runs these comparisons; `peer` has its state for each peer
+    standing       collects their results, begins an urgent scrub, and makes the member step aside
+    disagreement   the known differences, and their file
+    votes          pure: is this member outvoted, and whose database may replace its own?
+    copy_decision  pure: may this member send its database?
+    copies         the comparisons before a database is sent
 
 The invariants are:
 
@@ -18,3 +20,5 @@ The invariants are:
 - A member steps aside only if a majority of the voters agree with each other and contradict it.
 - A member that differs is replaced only if damage of its own explains the difference. Its file is kept.
 """
+
+MANUAL = "see docs/operate/members-differ.md"

@@ -1,4 +1,4 @@
-"""Decides whether a member may send its database, because a copy has the faults of its source.
+"""Runs the comparisons that `copy_decision` needs before a member sends its database.
 
 All records are compared before the snapshot is opened, which may take a while. Afterwards, marks cover the
 entries that were applied in between.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.server.agreement.copy_decision import Copy, find_copy_obstacle
 from etcdpy.server.base.comparison_messages import Found
 
 if TYPE_CHECKING:
@@ -27,8 +28,6 @@ PROOF_S: Final = 60.0
 # How long an open snapshot waits for peers to apply its last entry, and how often they are asked.
 LAG_S_MAX: Final = 1.0
 LAG_POLL_S: Final = 0.05
-# The quorum needs a lagging voter if nothing is committed for this many election timeouts.
-STUCK_TIMEOUTS: Final = 2
 
 
 class Recipient(NamedTuple):
@@ -62,20 +61,17 @@ class Copies:
 
     def obstacle(self, recipient: Recipient) -> str:
         """Return why the database must not be sent, or "". This starts no new comparison."""
-        member = self._member
-        if member.state.damage.is_found:
-            return "the database is damaged"
-        if not recipient.is_repair and self._does_quorum_need(recipient.id):
-            return ""
-        if member.state.damage.is_disputed:
-            return "this member's data differs from a peer's, and no majority confirms it"
-        if recipient.is_repair and not self._comparison.standing.may_replace(recipient.id):
-            return "the other member's data differs, and it has found no damage that explains that"
-        return ""
-
-    def _does_quorum_need(self, member_id: int) -> bool:
-        is_stuck = self.stuck_ticks >= STUCK_TIMEOUTS * self._member.config.election_ticks
-        return is_stuck and member_id in self._member.node.conf_state.voters
+        damage, standing = self._member.state.damage, self._comparison.standing
+        copy = Copy(
+            recipient_id=recipient.id,
+            is_repair=recipient.is_repair,
+            does_recipient_differ=standing.differs_from(recipient.id),
+            is_damaged=damage.is_found,
+            is_disputed=damage.is_disputed,
+            stuck_ticks=self.stuck_ticks,
+            election_ticks=self._member.config.election_ticks,
+        )
+        return find_copy_obstacle(copy, standing.evidence())
 
     def check_records(self, recipient: Recipient, done: Checked) -> None:
         """Compare all records with the reachable members. Call this before the snapshot is opened."""

@@ -1,4 +1,4 @@
-"""The members whose data is known to differ from this member's, and the rules that follow from that.
+"""The members whose data is known to differ from this member's.
 
 The differences are stored beside the database, because a restart must not make a wrong member serve.
 """
@@ -7,18 +7,15 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, dataclass
-from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.server.base.comparison_messages import Found
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Mapping
     from pathlib import Path
 
     from etcdpy.config.logs.logger import Logger
-    from etcdpy.server.base.comparison_messages import Report
 
 DISAGREEMENT_NAME: Final = "disagreement"
 
@@ -71,39 +68,6 @@ class Disagreement:
         self.differences = {}
         self.majority = []
 
-    def count_votes(self, own: Report, reports: Mapping[int, Report], voters: Collection[int]) -> None:
-        """Update `majority`. One that was found stays while its members are merely down or removed."""
-        for difference in self.differences.values():
-            difference.is_confirmed |= is_confirmed(own, reports, voters, difference.applied)
-        known = [one for one in self.majority if one in self.differences]
-        is_split = any(_differ(reports, *pair) for pair in combinations(known, 2))
-        if is_split or any(self.differences[one].is_confirmed for one in known):
-            known = []
-        opponents = sorted(member_id for member_id in self.differences if member_id in voters)
-        for first in opponents:
-            group = [one for one in opponents if one == first or self._agree_against_us(reports, first, one)]
-            if _is_majority(group, voters):
-                known = group
-        self.majority = known
-        for difference in self.differences.values() if known else ():
-            difference.is_confirmed = False
-
-    def _agree_against_us(self, reports: Mapping[int, Report], first: int, second: int) -> bool:
-        since = min(self.differences[first].applied, self.differences[second].applied)
-        return agreed_index(reports, first, second) >= since
-
-    def may_be_copied(self, own_id: int, reports: Mapping[int, Report]) -> bool:
-        """Return whether each difference is settled: by a majority, or by a cause that only the peer has."""
-        return all(
-            (difference.is_confirmed and not self.majority)
-            or (
-                difference.is_unexplained
-                and member_id in reports
-                and explains(reports[member_id], own_id, difference, is_outvoted=False)
-            )
-            for member_id, difference in self.differences.items()
-        )
-
     # The file is JSON. It does not exist while there is no difference.
 
     def save(self) -> None:
@@ -149,46 +113,6 @@ class Disagreement:
             return None
         self.differences, self.majority = differences, majority
         return content
-
-
-def explains(damaged: Report, other_id: int, difference: Difference, *, is_outvoted: bool) -> bool:
-    """Return whether a member's own damage allows replacing its database with that of one that differs.
-
-    Damage that cannot have changed the outcome of an entry counts only if a majority contradicts the member.
-    """
-    if damaged.found is Found.INDEX:
-        return other_id not in damaged.unexplained
-    if damaged.found is Found.RECORDS:
-        return is_outvoted and difference.is_in_checksums
-    return is_outvoted and damaged.found is Found.FILE
-
-
-def is_confirmed(own: Report, reports: Mapping[int, Report], voters: Collection[int], since: int) -> bool:
-    """Return whether a member has seen its records on a majority of the voters, at an index or later."""
-    group = [
-        one
-        for one in voters
-        if one == own.member_id
-        or (own.agreed.get(one, -1) >= since and not _differ(reports, own.member_id, one))
-    ]
-    return _is_majority(group, voters)
-
-
-def agreed_index(reports: Mapping[int, Report], first: int, second: int) -> int:
-    """Return the latest index at which two members are known to have had equal records, or -1."""
-    if _differ(reports, first, second):
-        return -1
-    pairs = ((first, second), (second, first))
-    return max(reports[one].agreed.get(other, -1) if one in reports else -1 for one, other in pairs)
-
-
-def _differ(reports: Mapping[int, Report], first: int, second: int) -> bool:
-    pairs = ((first, second), (second, first))
-    return any(one in reports and other in reports[one].opponents for one, other in pairs)
-
-
-def _is_majority(member_ids: Collection[int], voters: Collection[int]) -> bool:
-    return 2 * len(member_ids) > len(voters)
 
 
 def _difference(fields: Mapping[str, int]) -> Difference:

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from itertools import combinations
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from etcdpy.server.agreement.disagreement import Difference, agreed_index, explains, is_confirmed
+from etcdpy.server.agreement import MANUAL
+from etcdpy.server.agreement.votes import Evidence, count_votes, is_disputed, worst_damage
 from etcdpy.server.base.comparison_messages import Found, Report
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.server.agreement.disagreement import Disagreement
+    from etcdpy.server.agreement.disagreement import Difference, Disagreement
     from etcdpy.server.core.member import Member
 
     Scrub = Callable[[Callable[[], None]], None]
-
-MANUAL: Final = "see docs/operate/members-differ.md"
 
 
 class Standing:
@@ -82,11 +80,17 @@ class Standing:
 
     def _found(self) -> Found:
         damage = self._member.state.damage
-        if not damage.has_file:
-            return Found.INDEX if self._stored.has_bad_index and not self.is_scrubbed else Found.FILE
-        if not all(finding.is_record for finding in damage.findings):
-            return Found.INDEX
-        return Found.RECORDS if damage.is_found else Found.NOTHING
+        return worst_damage(
+            damage.findings,
+            has_file=damage.has_file,
+            had_bad_index=self._stored.has_bad_index,
+            is_scrubbed=self.is_scrubbed,
+        )
+
+    def evidence(self) -> Evidence:
+        """Return the facts for one decision. They share this object's tables, so do not keep them."""
+        stored, voters = self._stored, self._member.node.conf_state.voters
+        return Evidence(self.own_report(), self._reports, stored.differences, stored.majority, voters)
 
     # Results.
 
@@ -152,8 +156,6 @@ class Standing:
         else:
             log.warn("staying aside, because a majority had other data before the start", majority=majority)
 
-    # Decisions.
-
     def update(self) -> None:
         """Count the votes again. Call this when anything has changed, and once per tick."""
         member, stored = self._member, self._stored
@@ -163,42 +165,19 @@ class Standing:
                 del known[member_id]
         if stored.differences:
             stored.has_bad_index |= self._found() is Found.INDEX
-            stored.count_votes(self.own_report(), self._reports, member.node.conf_state.voters)
+            stored.majority, confirmed = count_votes(self.evidence())
+            for member_id, difference in stored.differences.items():
+                difference.is_confirmed = member_id in confirmed
+            damage.is_disputed = is_disputed(self.evidence())
         else:
             stored.clear()
-        damage.is_disputed = not stored.may_be_copied(member.member_id, self._reports)
+            damage.is_disputed = False
         stored.save()
         if stored.majority and not damage.is_outvoted:
             self._log_majority()
         elif damage.is_outvoted and not stored.majority:
             member.log.info("no majority contradicts this member any more")
         damage.set_opponents(sorted(stored.differences), bool(stored.majority))
-
-    def may_replace(self, member_id: int) -> bool:
-        """Return whether this member's database may repair that of a peer."""
-        if not self.differs_from(member_id):
-            return True
-        own, report = self.own_report(), self._reports.get(member_id)
-        difference = self._stored.differences.get(member_id) or Difference(0, 0)  # only the peer knows it
-        voters = self._member.node.conf_state.voters
-        is_outvoted = difference.is_confirmed or is_confirmed(own, self._reports, voters, difference.applied)
-        return report is not None and explains(report, own.member_id, difference, is_outvoted=is_outvoted)
-
-    def may_be_replaced_by(self, member_id: int) -> bool:
-        """Return whether a peer's database may repair this member's."""
-        difference, is_outvoted = self._stored.differences.get(member_id), bool(self._stored.majority)
-        if difference is None:
-            return True
-        # Without a file this member cannot compare any more. A peer of this release counts the votes itself.
-        is_outvoted |= member_id in self._reports and self._found() is Found.FILE
-        return explains(self.own_report(), member_id, difference, is_outvoted=is_outvoted)
-
-    def are_agreeing_quorum(self, member_ids: list[int]) -> bool:
-        """Return whether some peers are a majority of the voters, and are known to have the same records."""
-        voters = self._member.node.conf_state.voters
-        voting = [member_id for member_id in member_ids if member_id in voters]
-        do_agree = all(agreed_index(self._reports, *pair) >= 0 for pair in combinations(voting, 2))
-        return do_agree and 2 * len(voting) > len(voters)
 
 
 def _peer(member_id: int) -> dict[str, str]:

@@ -1,8 +1,11 @@
 """Finds damage in the member's database, and replaces the database with that of a healthy member.
 
-    repair            choosing a source, and accepting its database
+    repair            the task that gathers the facts for the next three modules, and acts on their decisions
+    source_decisions  pure: may a database be requested, and from which peer?
+    file_decisions    pure: may this database be installed, or this file deleted?
+    hand_over         pure: does the leadership move to a healthier member?
+    obstacles         the codes and texts that say why there is no repair
     damage_guard      what clients get from a member whose database is damaged
-    hand_over         moving the leadership to a healthier member
     failed_transfers  when to ask again, and what to tell the operator
     repair_log        the limit on the rate of repairs
     scrubber          reading the whole database slowly, to find damage early

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 from typing import Final
 
+from etcdpy.server.repair.obstacles import NOT_SENT, Obstacle, no_space, not_stored
 from etcdpy.storage.backend import BackendFull
 
 # After this many failures in a row the operator is told, and each further attempt follows a pause.
@@ -33,18 +34,13 @@ class FailedTransfers:
         self._wanted_bytes = 0
 
     @property
-    def obstacle(self) -> str:
-        """Why there is no repair yet and what the operator can do, or "" while it is too early to tell."""
+    def obstacle(self) -> Obstacle | None:
+        """Why there is no repair yet, or None while it is too early to tell."""
         if self.is_full:
-            return (
-                f"a second copy of the database does not fit ({self._error}): free some space, or stop this "
-                "member, move member/snap/db to another volume and start it"
-            )
+            return no_space(self._error)
         if self._failures < FAILURES_MAX:
-            return ""
-        if self._error:
-            return f"the received databases cannot be used ({self._error}): check this member's disk"
-        return "the healthy members cannot send their database: check their logs and this member's peer URL"
+            return None
+        return not_stored(self._error) if self._error else NOT_SENT
 
     def add(self, source: int, now: float) -> None:
         """Record that a source has refused the request, or that its transfer has failed."""

@@ -1,28 +1,54 @@
-"""Moves the leadership away from a member whose database is damaged, outvoted or stalled."""
+"""The pure function that decides whether a damaged, outvoted or stalled leader hands over, and to whom."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
     from etcdpy.server.base.damage import Health
-    from etcdpy.server.core.member import Member
 
 
-def maybe_hand_over(member: Member, health: Mapping[int, Health]) -> None:
-    """Transfer the leadership to the healthiest voter, if that is healthier than this member."""
-    node, own = member.node, member.state.damage.health
-    if not member.is_leader or not node.takes_proposals:  # the latter is false during a transfer
-        return
-    followers = node.status().progress_by_id
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Leadership:
+    """A member's state in Raft.
+
+    Attributes:
+        takes_proposals: False during a transfer of the leadership.
+        matched: the last index that each follower is known to have, by member id.
+    """
+
+    is_leader: bool
+    takes_proposals: bool
+    voters: Collection[int]
+    matched: Mapping[int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class HandOver:
+    """Transfer the leadership to the member `target`."""
+
+    target: int
+
+
+@dataclass(frozen=True, slots=True)
+class Stay:
+    """Begin no transfer."""
+
+    reason: str
+
+
+def decide_hand_over(raft: Leadership, own: Health, health: Mapping[int, Health]) -> HandOver | Stay:
+    """Choose the healthiest voter, if that is healthier than this member. The longest log breaks a tie."""
+    if not raft.is_leader:
+        return Stay("this member is not the leader")
+    if not raft.takes_proposals:
+        return Stay("a transfer is in progress")
     ranked = [
-        (state, -followers[member_id].match, member_id)
+        (state, -raft.matched[member_id], member_id)
         for member_id, state in health.items()
-        if member_id in node.conf_state.voters and state < own
+        if member_id in raft.voters and state < own
     ]
-    if ranked:
-        target = min(ranked)[2]
-        member.log.warn("handing over the leadership", transferee=f"{target:x}", database=own.name.lower())
-        member.transfer_leadership(target, lambda _: None)
+    return HandOver(min(ranked)[2]) if ranked else Stay("no voter is healthier")

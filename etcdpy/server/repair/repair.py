@@ -10,12 +10,32 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.server.agreement.standing import MANUAL
 from etcdpy.server.base.damage import Cause, Health
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.failed_transfers import FailedTransfers
-from etcdpy.server.repair.hand_over import maybe_hand_over
-from etcdpy.server.repair.repair_log import REPAIRS_MAX, RepairLog
+from etcdpy.server.repair.file_decisions import (
+    DamagedFile,
+    Delete,
+    ReceivedFile,
+    Request,
+    Use,
+    decide_arrival,
+    decide_damaged_file,
+    decide_install,
+    decide_old_file,
+)
+from etcdpy.server.repair.hand_over import HandOver, Leadership, decide_hand_over
+from etcdpy.server.repair.obstacles import NOT_COMPARED, Obstacle
+from etcdpy.server.repair.repair_log import RepairLog
+from etcdpy.server.repair.source_decisions import (
+    DamagedMember,
+    Fallback,
+    Pull,
+    choose_source,
+    decide_fallback,
+    decide_repair,
+    explain_undamaged,
+)
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
 
@@ -31,26 +51,6 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S = 0.5
 SPACE_CHECK_S = 1.0
-# The old file is kept while this much is free besides the room for a copy of the database.
-FREE_BYTES_MIN = 1 << 30
-# How long a received database waits for this member's log to reach it.
-LOG_WAIT_S = 30.0
-# How long clients are sent away while the only healthy members are behind. Usually they catch up at once.
-CATCH_UP_S = 5.0
-# While a database arrives and is converted, it takes about this multiple of its size.
-TRANSFER_FACTOR = 1.5
-REPLACE = "remove this member from the cluster, and add it again with an empty data directory"
-LAST_RESORT = "If no other member has data, run `etcdpyutl salvage` on this one, or restore a backup"
-UNEXPLAINED = (
-    "its data differs from that of other members, and no damage of its own explains that: "
-    f"decide which data is right, {MANUAL}"
-)
-NOT_COMPARED = "its data has not been compared since its start"
-NO_MAJORITY = (
-    "it has no database, and no member of the majority that outvoted it is healthy: start them. "
-    f"If they are running, decide which of them is right, {MANUAL}"
-)
-SOURCES_DIFFER = f"the data of the other members differs: decide which data is right, {MANUAL}"
 
 
 class Repair:
@@ -63,7 +63,7 @@ class Repair:
         resume: continues applying entries.
 
     Attributes:
-        obstacle: why the damage is not being repaired, and what the operator can do. Empty if it is.
+        obstacle: why the damage is not being repaired, and what the operator can do. None if it is.
         received: the head of the database that has arrived, until it is installed.
     """
 
@@ -87,7 +87,7 @@ class Repair:
         self._databases = platform.databases
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
-        self.obstacle = ""
+        self.obstacle: Obstacle | None = None
         self._is_polling = False
         self.received: Snapshot | None = None
         self._source = 0
@@ -138,8 +138,11 @@ class Repair:
         `VolumeMonitor` cannot tell, because it rests while the member is halted.
         """
         backend, volume = self._member.state.backend, self._measure_volume()
-        is_short = volume is not None and volume.available_bytes < backend.size_bytes + FREE_BYTES_MIN
-        if is_short or backend.lack_of_room is not None:
+        available_bytes = None if volume is None else volume.available_bytes
+        decision = decide_old_file(
+            available_bytes, backend.size_bytes, is_full=backend.lack_of_room is not None
+        )
+        if isinstance(decision, Delete):
             self._databases.drop_damaged()
 
     def _fail_requests(self) -> None:
@@ -153,7 +156,7 @@ class Repair:
 
     def _forget(self) -> None:
         if self._wanted is not None:
-            self.obstacle, self._wanted, self._failures = "", None, FailedTransfers()
+            self.obstacle, self._wanted, self._failures = None, None, FailedTransfers()
 
     def _polled(self, reports: Mapping[int, Health | None]) -> None:
         member, damage = self._member, self._member.state.damage
@@ -162,60 +165,76 @@ class Repair:
             return
         health = {member_id: state for member_id, state in reports.items() if state is not None}
         self._asked -= {member_id for member_id, state in health.items() if state is not Health.HEALTHY}
-        healthy = [member_id for member_id, state in health.items() if state is Health.HEALTHY]
-        if not healthy and Health.BEHIND in health.values() and member.clock() < self._wanted[0] + CATCH_UP_S:
+        fallback = decide_fallback(
+            health.values(), self._wanted[0], member.clock(), is_outvoted=damage.is_outvoted
+        )
+        if fallback is Fallback.UNDECIDED:
             return
-        if any(state < Health.DAMAGED for state in health.values()):
+        if fallback is Fallback.PEER:
             damage.maybe_move(Cause.HEALTHY_PEER)
-        elif not damage.is_outvoted:
+        elif fallback is Fallback.SELF:
             self._stop_pulling()
             damage.move(Cause.NO_HEALTHY_PEER)
-        maybe_hand_over(member, health)
+        self._maybe_hand_over(health)
         if damage.is_found:
-            self._repair(healthy, set(health.values()))
-        elif damage.is_outvoted and not self._standing.has_seen_difference:
-            self.obstacle = NOT_COMPARED  # not logged, because it usually ends within seconds
+            self._repair(health)
         else:
-            self._report(UNEXPLAINED if damage.is_outvoted and self._standing.is_scrubbed else "")
-
-    def _repair(self, healthy: list[int], reported: set[Health]) -> None:
-        sources = list(filter(self._standing.may_be_replaced_by, healthy))
-        obstacle = self._find_obstacle(healthy, sources, reported)
-        if not obstacle and self._failures.is_full:
-            self._maybe_give_up_file(sources)
-        self._report(obstacle or self._failures.obstacle)
-        if not obstacle and self._failures.may_retry(self._member.clock(), self._available_bytes()):
-            self._pull(sources)
-        else:
-            self._stop_pulling()
-            self._resume()
-
-    def _report(self, obstacle: str) -> None:
-        if obstacle and obstacle != self.obstacle:
-            self._member.log.error("the damaged database is not being repaired", reason=obstacle)
-        self.obstacle = obstacle
-
-    def _find_obstacle(self, healthy: list[int], sources: list[int], reported: set[Health]) -> str:
-        member, damage = self._member, self._member.state.damage
-        if damage.opponents and not sources and (healthy or damage.is_disputed):
-            if damage.is_outvoted and not damage.has_file and not healthy:
-                return NO_MAJORITY
-            return UNEXPLAINED if self._standing.is_scrubbed or damage.is_halted else "it is being checked"
-        if not healthy and Health.DISPUTED in reported:
-            return SOURCES_DIFFER
-        if not healthy and Health.UNKNOWN not in reported:
-            remove = "" if damage.is_halted else ", or delete or overwrite the damaged keys and compact"
-            return f"no healthy member is reachable: start one{remove}. {LAST_RESORT}"
-        if not member.config.auto_maintenance:
-            return f"--auto-maintenance is off: restart with it, or {REPLACE}"
-        if not sources:
-            return f"etcd and earlier releases of etcdpy cannot send their database: {REPLACE}"
-        if self.repairs >= REPAIRS_MAX:
-            return (
-                f"it was repaired {REPAIRS_MAX} times within a day: check the disk and the memory, then "
-                f"delete {self._log.path}"
+            obstacle = explain_undamaged(
+                is_outvoted=damage.is_outvoted,
+                has_seen_difference=self._standing.has_seen_difference,
+                is_scrubbed=self._standing.is_scrubbed,
             )
-        return ""
+            self._report(obstacle)
+
+    def _maybe_hand_over(self, health: Mapping[int, Health]) -> None:
+        member, node, own = self._member, self._member.node, self._member.state.damage.health
+        raft = Leadership(
+            is_leader=member.is_leader,
+            takes_proposals=node.takes_proposals,
+            voters=node.conf_state.voters,
+            matched={member_id: one.match for member_id, one in node.status().progress_by_id.items()},
+        )
+        decision = decide_hand_over(raft, own, health)
+        if isinstance(decision, HandOver):
+            target = decision.target
+            member.log.warn(
+                "handing over the leadership", transferee=f"{target:x}", database=own.name.lower()
+            )
+            member.transfer_leadership(target, lambda _: None)
+
+    def _repair(self, health: Mapping[int, Health]) -> None:
+        decision = decide_repair(self._describe_member(), health, self._standing.evidence())
+        if isinstance(decision, Pull):
+            if self._failures.is_full:
+                self._maybe_give_up_file(decision.sources)
+            self._report(self._failures.obstacle)
+            if self._failures.may_retry(self._member.clock(), self._available_bytes()):
+                self._pull(decision.sources)
+                return
+        else:
+            self._report(decision)
+        self._stop_pulling()
+        self._resume()
+
+    def _describe_member(self) -> DamagedMember:
+        damage = self._member.state.damage
+        return DamagedMember(
+            has_file=damage.has_file,
+            has_opponents=bool(damage.opponents),
+            is_halted=damage.is_halted,
+            is_outvoted=damage.is_outvoted,
+            is_disputed=damage.is_disputed,
+            is_scrubbed=self._standing.is_scrubbed,
+            has_auto_maintenance=self._member.config.auto_maintenance,
+            repairs=self.repairs,
+            repairs_path=str(self._log.path),
+        )
+
+    def _report(self, obstacle: Obstacle | None) -> None:
+        # NOT_COMPARED is not logged, because it usually ends within seconds.
+        if obstacle is not None and obstacle not in (self.obstacle, NOT_COMPARED):
+            self._member.log.error("the damaged database is not being repaired", reason=obstacle.text)
+        self.obstacle = obstacle
 
     def _available_bytes(self) -> int:
         volume = self._measure_volume()
@@ -225,9 +244,15 @@ class Repair:
         """Delete the damaged file to make room for its replacement, if that cannot lose anything."""
         member, state = self._member, self._member.state
         backend = state.backend
-        would_fit = self._available_bytes() + backend.size_bytes > TRANSFER_FACTOR * backend.size_in_use_bytes
-        is_dispensable = not self._standing.is_in_doubt and self._standing.are_agreeing_quorum(sources)
-        if not (state.damage.has_file and would_fit and is_dispensable):
+        file = DamagedFile(
+            exists=state.damage.has_file,
+            size_bytes=backend.size_bytes,
+            in_use_bytes=backend.size_in_use_bytes,
+            available_bytes=self._available_bytes(),
+            is_in_doubt=self._standing.is_in_doubt,
+            sources=sources,
+        )
+        if not isinstance(decide_damaged_file(file, self._standing.evidence()), Delete):
             return
         member.halt()
         if backend.is_flushing or backend.is_defragmenting:
@@ -245,9 +270,7 @@ class Repair:
         """Ask a healthy peer for a copy of its database, or whether it is still sending that copy."""
         member = self._member
         if self._source not in sources:
-            # Take turns with sources that have failed. Otherwise prefer a follower, to spare the leader.
-            failed = {member_id: turn for turn, member_id in enumerate(self._failures.sources)}
-            self._source = min(sources, key=lambda one: (failed.get(one, -1), one == member.leader_id))
+            self._source = choose_source(sources, self._failures.sources, member.leader_id)
             self._databases.drop_damaged()
             member.log.warn("requesting a database for the repair", source=f"{self._source:x}")
         if not self.is_pulling:
@@ -290,32 +313,45 @@ class Repair:
 
     def wants_database_of(self, member_id: int) -> bool:
         """Return whether this member has asked that peer for its database, and is still waiting for one."""
-        return self.is_pulling and self.received is None and member_id in self._asked
+        return self._describe_request().is_waiting_for(member_id)
+
+    def _describe_request(self) -> Request:
+        return Request(
+            is_pulling=self.is_pulling,
+            asked=self._asked,
+            has_received=self.received is not None,
+            refused_index=self._refused_index,
+        )
 
     def receive(self, head: Snapshot, sender: int) -> None:
         """Accept a database that has been converted and synced. It is installed on a later tick."""
-        is_wanted = self.wants_database_of(sender)
-        if is_wanted and head.index != self._refused_index:
+        request, node = self._describe_request(), self._member.node
+        decision = decide_arrival(request, sender, head.index, has_unsaved_snapshot=node.has_unsaved_snapshot)
+        if isinstance(decision, Use):
             self.received, self._received_at = head, self._member.clock()
-        elif self.received is None and not self._member.node.has_unsaved_snapshot:
-            # Files are named by their index, so a wanted transfer may have found this one and kept it.
-            self._refused_index = 0 if is_wanted else head.index
+        elif isinstance(decision, Delete):
+            self._refused_index = 0 if request.is_waiting_for(sender) else head.index
             self._databases.clean(head.index)
 
     def _maybe_install(self, head: Snapshot, now: float) -> None:
         member, node = self._member, self._member.node
-        is_recent = head.index >= self._oldest_index()
-        # An equal term proves that the database was built from the same entries that this member has saved.
-        is_in_log = head.index <= node.saved_index and node.term_at(head.index) == head.term
-        if node.has_unsaved_snapshot:  # it will replace the database
-            return
-        if is_recent and is_in_log:
+        file = ReceivedFile(
+            index=head.index,
+            term=head.term,
+            waited_s=now - self._received_at,
+            oldest_index=self._oldest_index(),
+            saved_index=node.saved_index,
+            term_in_log=node.term_at(head.index),
+            has_unsaved_snapshot=node.has_unsaved_snapshot,
+        )
+        decision = decide_install(file)
+        if isinstance(decision, Use):
             try:
                 self._log.add()
             except OSError as error:
                 member.log.warn("failed to record a repair", error=error)
             self._install(head)
-        elif not is_recent or now - self._received_at > LOG_WAIT_S:
+        elif isinstance(decision, Delete):
             member.log.warn("the database for the repair does not match the log", index=head.index)
             self.received = None
             self._databases.clean(head.index)

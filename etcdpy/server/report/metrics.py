@@ -276,8 +276,8 @@ def _damage(member: Member, background: BackgroundTasks) -> Iterator[Family]:
     yield single("etcdpy_db_outvoted", int(damage.is_outvoted))
     yield single("etcdpy_db_flush_stalled", int(damage.is_stalled))
     yield single("etcdpy_db_recent_repairs", repair.repairs)
-    if repair.obstacle:
-        yield _labelled("etcdpy_db_repair_obstacle_info", reason=repair.obstacle)
+    if obstacle := repair.obstacle:
+        yield _labelled("etcdpy_db_repair_obstacle_info", code=obstacle.code, reason=obstacle.text)
     yield single("etcdpy_scrub_findings", scrubber.found)
     yield single("etcdpy_scrub_last_pass_timestamp_seconds", scrubber.ended_at)
     yield single("etcdpy_scrub_period_seconds", member.config.scrub_period_s)

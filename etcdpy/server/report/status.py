@@ -13,6 +13,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.repair.damage_guard import quoted
+from etcdpy.server.report.status_codes import StatusCode, with_code
 from etcdpy.state.cluster.version import Version
 
 if TYPE_CHECKING:
@@ -107,10 +108,11 @@ def _damage_texts(state: State) -> list[str]:
     ]
     if len(findings) > FINDINGS_SHOWN:
         texts.append(f"{DAMAGED}at least {len(findings)} findings")
-    texts += [f"{DIFFERS}{member_id:x}" for member_id in state.damage.opponents]
+    errors = [with_code(text, StatusCode.DAMAGED) for text in texts]
+    errors += [with_code(f"{DIFFERS}{one:x}", StatusCode.DIFFERS) for one in state.damage.opponents]
     if state.damage.is_stalled:
-        texts.append(STALLED)
-    return texts
+        errors.append(with_code(STALLED, StatusCode.STALLED))
+    return errors
 
 
 def _alarm_texts(state: State) -> list[str]:

@@ -7,9 +7,11 @@ import pytest
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import Hash, Integrity
 from etcdpy.operations.doctor.report import Severity
-from etcdpy.server.repair.repair import NO_MAJORITY, NOT_COMPARED
+from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
+from etcdpy.server.report import status
 from tests.operations.doctor.test_rules import checked, codes, member, report
 
+# As 0.5.0 sends them, without codes.
 DIFFERS = {"errors": ["etcdserver: data differs from member 3"]}
 STALLED = {"errors": ["etcdserver: the database's flush has stalled"]}
 DAMAGED = {"errors": ["etcdserver: damaged database: the record at revision 3 is damaged"]}
@@ -36,6 +38,39 @@ def test_the_gauges_are_parsed():
     assert parse_metrics("\n".join(lines)).integrity == expected
 
 
+@pytest.mark.parametrize(
+    ("labels", "code"),
+    [
+        ('code="not-compared",reason="any text"', "not-compared"),
+        ('code="future",reason="it has no database"', "future"),
+        ('reason="it is being checked"', ""),
+        # The doctor of 0.5.0 needs these texts too.
+        (f'reason="{NOT_COMPARED.text}"', "not-compared"),
+        (f'reason="{NO_MAJORITY.text}"', "no-majority"),
+    ],
+)
+def test_the_text_of_an_obstacle_counts_only_without_a_code(labels, code):
+    text = f'etcd_server_id{{server_id="1"}} 1\netcdpy_db_repair_obstacle_info{{{labels}}} 1'
+    assert parse_metrics(text).integrity.obstacle_code == code
+
+
+@pytest.mark.parametrize(
+    ("error", "finding"),
+    [
+        ("any text [damaged-database]", "damaged-database"),
+        ("any text [different-data]", "different-data"),
+        ("any text [flush-stalled]", "flush-stalled"),
+        (f"{status.STALLED} [future]", ""),
+        # The doctor of 0.5.0 needs these texts too.
+        (f"{status.DAMAGED}a bad record (key 'a [flush-stalled]')", "damaged-database"),
+        (f"{status.DIFFERS}2", "different-data"),
+        (status.STALLED, "flush-stalled"),
+    ],
+)
+def test_the_text_of_a_status_error_counts_only_without_a_code(error, finding):
+    assert codes(member(1), member(2), member(3, {"errors": [error]}, contact=NO_METRICS)) == finding
+
+
 def test_a_difference_is_one_finding_however_it_is_known():
     (finding,) = report(differing(1, 3), member(2), differing(3, 1)).findings
     assert (finding.code, finding.level, finding.member_ids) == ("different-data", Severity.FAILING, (1, 3))
@@ -55,7 +90,7 @@ def test_a_higher_revision_is_not_called_right():
     [
         ({"obstacle": "it has no damage"}, Severity.FAILING, "because it has no damage. Keep a copy"),
         ({"is_damaged": True}, Severity.WARNING, "Wait"),
-        ({"obstacle": NOT_COMPARED}, Severity.WARNING, "Wait: its data has not been compared"),
+        ({"obstacle": "any text", "obstacle_code": "not-compared"}, Severity.WARNING, "Wait: any text"),
         ({"is_damaged": True, "obstacle": "it is off"}, Severity.FAILING, "because it is off."),
     ],
 )
@@ -68,7 +103,8 @@ def test_an_outvoted_member_is_one_finding(fields, level, remedy):
 
 def test_a_member_without_a_database_is_not_told_to_move_it():
     majority = [differing(number, 3, hash_value=5) for number in (1, 2)]
-    empty = differing(3, 1, 2, hash_value=6, is_outvoted=True, is_damaged=True, obstacle=NO_MAJORITY)
+    obstacle = {"obstacle": "start them", "obstacle_code": "no-majority"}
+    empty = differing(3, 1, 2, hash_value=6, is_outvoted=True, is_damaged=True, **obstacle)
     (finding,) = report(*majority, empty).findings
     assert "start them" in finding.remedy
     assert "member/snap/db" not in finding.remedy

@@ -31,7 +31,7 @@ from etcdpy.operations.doctor.pages import PAGES, page_of
 from etcdpy.operations.doctor.report import Program, Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.repair.repair import SOURCES_DIFFER
+from etcdpy.server.repair.obstacles import SOURCES_DIFFER
 
 DAY = 86_400
 NOW = 1000 * DAY
@@ -149,7 +149,7 @@ def test_repairs_and_the_last_pass_of_the_scrubber_are_reported():
 
 
 def test_an_outvoted_member_loses_only_its_database_and_the_page_is_named_once():
-    found = report(member(1), member(2), member(3, **checked(is_outvoted=True, obstacle=SOURCES_DIFFER)))
+    found = report(member(1), member(2), member(3, **checked(is_outvoted=True, obstacle=SOURCES_DIFFER.text)))
     (finding,) = found.findings
     assert "move only its member/snap/db away" in finding.remedy
     assert "--join" not in finding.remedy

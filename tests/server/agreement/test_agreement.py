@@ -14,7 +14,7 @@ from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.base.comparison_messages import Answer
 from etcdpy.server.base.errors import Outvoted
-from etcdpy.server.repair.repair import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNEXPLAINED
+from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal

@@ -96,7 +96,7 @@ def test_a_stalled_leader_hands_over_and_serves_reads_until_its_flush_ends(clust
         assert cluster.elect() is not leader
         assert (damage.phase, guard.refusal) == (Phase.READ_ONLY, None)
         assert isinstance(guard.write_refusal, FlushStalled)
-        assert STALLED in pb.StatusResponse.FromString(leader.api.status()).errors
+        assert f"{STALLED} [flush-stalled]" in pb.StatusResponse.FromString(leader.api.status()).errors
         assert_all_succeed(cluster, put_slowly(cluster, cluster.elect()))
         assert keys_of(leader) < PUTS
     cluster.run_until(lambda: damage.is_healthy and keys_of(leader) == PUTS)

@@ -312,7 +312,9 @@ async def test_a_member_with_healthy_peers_sends_its_clients_away(tmp_path):
                 assert await scene.http_status(path, JSON_C) == 503
             assert await scene.http_status("/metrics") == 200
             status = pb.StatusResponse.FromString(await scene.call(MAINTENANCE + "Status"))
-            assert status.errors == ["etcdserver: damaged database: the record at revision 3 is damaged"]
+            assert status.errors == [
+                "etcdserver: damaged database: the record at revision 3 is damaged [damaged-database]"
+            ]
             assert not pb.AlarmResponse.FromString(await scene.call(MAINTENANCE + "Alarm")).alarms
             members = await scene.call("/etcdserverpb.Cluster/MemberList")
             assert len(pb.MemberListResponse.FromString(members).members) == 3
@@ -322,6 +324,7 @@ async def test_a_member_with_healthy_peers_sends_its_clients_away(tmp_path):
         integrity = parse_metrics(exposition(scene.server._metric_families())).integrity
         assert (integrity.is_damaged, integrity.is_halted, integrity.is_last_copy) == (True, True, False)
         assert "--auto-maintenance is off" in integrity.obstacle
+        assert integrity.obstacle_code == "maintenance-off"
 
         # A peer's corruption check gets no hash, even of revisions that are intact.
         errors = []

@@ -13,7 +13,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
 from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.base.errors import Damaged
-from etcdpy.server.repair.repair import FREE_BYTES_MIN
+from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth import InvalidAuthToken
@@ -28,6 +28,7 @@ from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
+    from etcdpy.server.repair.obstacles import Obstacle
     from etcdpy.testing.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
@@ -84,7 +85,7 @@ def records(process: Process) -> list[tuple[bytes, bytes]]:
     return list(process.backend.items(Bucket.KEY))
 
 
-def obstacle(process: Process) -> str:
+def obstacle(process: Process) -> Obstacle | None:
     return process.runtime.background.repair.obstacle
 
 
@@ -219,7 +220,9 @@ def test_nothing_is_replaced_if_all_members_are_damaged() -> None:
         damage_record(process, key)
     cluster.run_for(3)
     assert [one.machine.database for one in cluster.roles] == databases
-    assert all("no healthy member" in obstacle(one) and not one.api.guard.refusal for one in cluster.roles)
+    assert all(
+        "no healthy member" in obstacle(one).text and not one.api.guard.refusal for one in cluster.roles
+    )
     cluster.put(cluster.roles[0], b"a", b"2")
     assert value(cluster.roles[0], b"a") == b"2"
 
@@ -233,7 +236,7 @@ def test_the_limit_of_repairs_survives_a_restart_until_its_file_is_deleted() -> 
     follower = cluster.restart(follower, is_unreadable=True)
     cluster.run_for(3)
     path = layout(follower.machine.config).wal_dir / "repairs"
-    assert f"delete {path}" in obstacle(follower)
+    assert f"delete {path}" in obstacle(follower).text
     assert follower.machine.database.is_unreadable
     follower.machine.disk.remove(path)
     cluster.await_repair()
@@ -248,7 +251,7 @@ def test_without_auto_maintenance_a_member_steps_aside_and_keeps_acknowledging()
     assert leader is not damaged
     cluster.disconnect(next(one for one in cluster.others(leader) if one is not damaged), leader)
     cluster.put(leader, b"a", b"2")
-    assert "--auto-maintenance" in obstacle(damaged)
+    assert "--auto-maintenance" in obstacle(damaged).text
     assert damaged.machine.database is database
 
 
@@ -294,7 +297,7 @@ def test_a_file_that_leaves_no_room_goes_first_only_if_a_healthy_quorum_agrees(h
             cluster.await_repair()
             return
         cluster.run_for(30)
-        assert "a second copy of the database does not fit" in obstacle(follower)
+        assert "a second copy of the database does not fit" in obstacle(follower).text
         assert (got.call_count, follower.machine.database) == (1, database)
     set_free(follower, 500 * MB)
     cluster.await_repair()
@@ -309,7 +312,7 @@ def test_a_file_stays_if_its_replacement_would_not_fit_either() -> None:
     with refuse_databases(follower, NO_ROOM):
         damage_record(follower, b"a")
         cluster.run_for(10)
-    assert "does not fit" in obstacle(follower)
+    assert "does not fit" in obstacle(follower).text
     assert follower.machine.database is database
 
 
@@ -319,7 +322,7 @@ def test_transfers_that_keep_failing_are_reported_and_become_rare() -> None:
     with refuse_databases(follower, OSError(errno.EIO, "Input/output error")) as got:
         damage_record(follower, b"a")
         cluster.run_for(60)
-        assert "Input/output error" in obstacle(follower)
+        assert "Input/output error" in obstacle(follower).text
         assert got.call_count < 12
     cluster.await_repair()
     assert not obstacle(follower)
@@ -464,5 +467,5 @@ def test_damaged_members_serve_if_the_healthy_one_cannot_catch_up() -> None:
     cluster.reconnect()
     cluster.run_for(10)
     for process in (leader, follower):
-        assert "no healthy member" in obstacle(process)
+        assert "no healthy member" in obstacle(process).text
         cluster.put(process, b"c", b"2")

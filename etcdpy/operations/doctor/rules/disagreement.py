@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.pages import page_of
 from etcdpy.operations.doctor.report import Finding, Severity
+from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
+from etcdpy.server.report.status_codes import StatusCode
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,8 +26,6 @@ _CHOOSE_FOR_OUTVOTED: Final = (
     f"{_CHOOSE} If the majority is right, stop this member, move only its member/snap/db away, and start it "
     "as usual, but without --auto-maintenance=false. Otherwise keep its data, and follow the manual."
 )
-_NOT_COMPARED: Final = "its data has not been compared since its start"
-_NO_DATABASE: Final = "it has no database"
 # A member's own explanation can end with the page that the report names anyway.
 _PAGE_REFERENCE: Final = f", see {page_of('outvoted-member')}"
 
@@ -41,12 +41,12 @@ def check_outvoted(seen: Observations) -> Iterator[Finding]:
             text += " Its database is damaged."
         if integrity.is_damaged and not integrity.obstacle:
             level, remedy = Severity.WARNING, "Wait: it is being repaired. Check its disk and its memory."
-        elif integrity.obstacle == _NOT_COMPARED:
-            level, remedy = Severity.WARNING, f"Wait: {_NOT_COMPARED}. That needs the other members."
+        elif integrity.obstacle_code == NOT_COMPARED.code:
+            level, remedy = Severity.WARNING, f"Wait: {integrity.obstacle}. That needs the other members."
         else:
             obstacle = integrity.obstacle.removesuffix(_PAGE_REFERENCE)
             reason = f", because {obstacle}" if obstacle else ""
-            advice = _CHOOSE if obstacle.startswith(_NO_DATABASE) else _CHOOSE_FOR_OUTVOTED
+            advice = _CHOOSE if integrity.obstacle_code == NO_MAJORITY.code else _CHOOSE_FOR_OUTVOTED
             level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {advice}"
         yield Finding(level, "outvoted-member", text, remedy, (member.id,))
 
@@ -70,6 +70,4 @@ def reported_differences(seen: Observations) -> Iterator[Finding]:
 def _reports_difference(member: SeenMember) -> bool:
     """Return whether the status of a member reports a difference. Only its metrics would name the peer."""
     contact = member.contact
-    return (
-        contact is not None and contact.metrics is None and contact.has_error("etcdserver: data differs from")
-    )
+    return contact is not None and contact.metrics is None and contact.has_error(StatusCode.DIFFERS)

@@ -1,0 +1,150 @@
+"""Pure functions that decide whose data counts as right when members differ."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import combinations
+from typing import TYPE_CHECKING, NamedTuple
+
+from etcdpy.server.base.comparison_messages import Found
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
+    from etcdpy.server.agreement.disagreement import Difference
+    from etcdpy.server.base.comparison_messages import Report
+    from etcdpy.state.mvcc.errors import Finding
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """The results of one member's comparisons.
+
+    Attributes:
+        reports: the latest report of each peer, by member id.
+        differences: how this member's data differs from that of peers, by member id.
+        majority: the voters that outvoted this member at the last count.
+    """
+
+    own: Report
+    reports: Mapping[int, Report]
+    differences: Mapping[int, Difference]
+    majority: Sequence[int]
+    voters: Collection[int]
+
+
+class Votes(NamedTuple):
+    """The result of a count.
+
+    Attributes:
+        majority: the voters that outvote this member. Empty if it is not outvoted.
+        confirmed: the peers against which a majority has confirmed this member's data.
+    """
+
+    majority: list[int]
+    confirmed: set[int]
+
+
+def count_votes(evidence: Evidence) -> Votes:
+    """Decide whether this member is outvoted. A majority stays while its members are down or removed."""
+    confirmed = {one for one, known in evidence.differences.items() if is_confirmed(evidence, known)}
+    majority = [one for one in evidence.majority if one in evidence.differences]
+    is_split = any(_differ(evidence.reports, *pair) for pair in combinations(majority, 2))
+    if is_split or not confirmed.isdisjoint(majority):
+        majority = []
+    opponents = sorted(one for one in evidence.differences if one in evidence.voters)
+    for first in opponents:
+        group = [one for one in opponents if one == first or _agree_against_us(evidence, first, one)]
+        if _is_majority(group, evidence.voters):
+            majority = group
+    return Votes(majority, set() if majority else confirmed)
+
+
+def is_disputed(evidence: Evidence) -> bool:
+    """Return whether a difference is settled neither by a majority nor by a cause that only the peer has."""
+    for member_id, difference in evidence.differences.items():
+        report = evidence.reports.get(member_id)
+        has_won = difference.is_confirmed and not evidence.majority
+        is_caused_by_peer = (
+            difference.is_unexplained
+            and report is not None
+            and explains(report, evidence.own.member_id, difference, is_outvoted=False)
+        )
+        if not (has_won or is_caused_by_peer):
+            return True
+    return False
+
+
+def may_be_replaced_by(evidence: Evidence, member_id: int) -> bool:
+    """Return whether a peer's database may repair this member's."""
+    difference = evidence.differences.get(member_id)
+    if difference is None:
+        return True
+    # Without a file this member cannot compare any more. A peer that sends reports counts the votes itself.
+    is_left_to_peer = member_id in evidence.reports and evidence.own.found is Found.FILE
+    is_outvoted = bool(evidence.majority) or is_left_to_peer
+    return explains(evidence.own, member_id, difference, is_outvoted=is_outvoted)
+
+
+def explains(damaged: Report, other_id: int, difference: Difference, *, is_outvoted: bool) -> bool:
+    """Return whether a member's own damage allows replacing its database with that of one that differs.
+
+    Damage that cannot have changed the outcome of an entry counts only if a majority contradicts the member.
+    """
+    if damaged.found is Found.INDEX:
+        return other_id not in damaged.unexplained
+    if damaged.found is Found.RECORDS:
+        return is_outvoted and difference.is_in_checksums
+    return is_outvoted and damaged.found is Found.FILE
+
+
+def worst_damage(
+    findings: Collection[Finding], *, has_file: bool, had_bad_index: bool, is_scrubbed: bool
+) -> Found:
+    """Return the kind of damage that this member reports as a possible cause of its differences."""
+    if not has_file:
+        return Found.INDEX if had_bad_index and not is_scrubbed else Found.FILE
+    if not all(finding.is_record for finding in findings):
+        return Found.INDEX
+    return Found.RECORDS if findings else Found.NOTHING
+
+
+def is_confirmed(evidence: Evidence, difference: Difference) -> bool:
+    """Return whether a majority of the voters has had this member's records since a difference."""
+    own, reports = evidence.own, evidence.reports
+    group = [
+        one
+        for one in evidence.voters
+        if one == own.member_id
+        or (own.agreed.get(one, -1) >= difference.applied and not _differ(reports, own.member_id, one))
+    ]
+    return difference.is_confirmed or _is_majority(group, evidence.voters)
+
+
+def are_agreeing_quorum(evidence: Evidence, member_ids: Collection[int]) -> bool:
+    """Return whether some peers are a majority of the voters, and are known to have the same records."""
+    voting = [one for one in member_ids if one in evidence.voters]
+    do_agree = all(_agreed_index(evidence.reports, *pair) >= 0 for pair in combinations(voting, 2))
+    return do_agree and _is_majority(voting, evidence.voters)
+
+
+def _agree_against_us(evidence: Evidence, first: int, second: int) -> bool:
+    since = min(evidence.differences[first].applied, evidence.differences[second].applied)
+    return _agreed_index(evidence.reports, first, second) >= since
+
+
+def _agreed_index(reports: Mapping[int, Report], first: int, second: int) -> int:
+    """Return the latest index at which two members are known to have had equal records, or -1."""
+    if _differ(reports, first, second):
+        return -1
+    pairs = ((first, second), (second, first))
+    return max(reports[one].agreed.get(other, -1) if one in reports else -1 for one, other in pairs)
+
+
+def _differ(reports: Mapping[int, Report], first: int, second: int) -> bool:
+    pairs = ((first, second), (second, first))
+    return any(one in reports and other in reports[one].opponents for one, other in pairs)
+
+
+def _is_majority(member_ids: Collection[int], voters: Collection[int]) -> bool:
+    return 2 * len(member_ids) > len(voters)

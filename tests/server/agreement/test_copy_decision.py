@@ -1,0 +1,46 @@
+"""Whether member 1 may send its database to member 2, on made-up facts."""
+
+from dataclasses import replace
+
+from etcdpy.server.agreement.copy_decision import Copy, find_copy_obstacle
+from etcdpy.server.base.comparison_messages import Found
+from tests.server.agreement.test_votes import CONFIRMED, LATER, OPEN, THIRD_AGREES, known, says, table
+
+SNAPSHOT = Copy(
+    recipient_id=2,
+    is_repair=False,
+    does_recipient_differ=False,
+    is_damaged=False,
+    is_disputed=False,
+    stuck_ticks=0,
+    election_ticks=10,
+)
+STUCK = replace(SNAPSHOT, is_disputed=True, stuck_ticks=20)
+DIFFERING = replace(SNAPSHOT, is_repair=True, does_recipient_differ=True)
+NO_FILE = says(2, Found.FILE)
+
+COPIES = {
+    "a snapshot": (SNAPSHOT, known({}), ""),
+    "a repair": (replace(SNAPSHOT, is_repair=True), known({}), ""),
+    "disputed, but the quorum needs it": (STUCK, known({}), ""),
+    "damaged, although the quorum needs it": (replace(STUCK, is_damaged=True), known({}), "is damaged"),
+    "not stuck for long": (replace(STUCK, stuck_ticks=19), known({}), "no majority"),
+    "the quorum needs no learner": (STUCK, known({}, voters=(1, 3)), "no majority"),
+    "the quorum needs no repair": (replace(STUCK, is_repair=True), known({}), "no majority"),
+    "a snapshot needs no cause": (replace(DIFFERING, is_repair=False), known({2: CONFIRMED}), ""),
+    "no report": (DIFFERING, known({2: CONFIRMED}), "no damage"),
+    "no cause": (DIFFERING, known({2: CONFIRMED}, says(2)), "no damage"),
+    "a bad index": (DIFFERING, known({2: OPEN}, says(2, Found.INDEX)), ""),
+    "a later bad index": (DIFFERING, known({2: OPEN}, says(2, Found.INDEX, unexplained={1})), "no damage"),
+    "no file, outvoted earlier": (DIFFERING, known({2: CONFIRMED}, NO_FILE), ""),
+    "no file, outvoted now": (DIFFERING, known({2: OPEN}, NO_FILE, THIRD_AGREES), ""),
+    "no file, and an old vote": (DIFFERING, known({2: LATER}, NO_FILE, THIRD_AGREES), "no damage"),
+    "only the recipient knows, outvoted": (DIFFERING, known({}, NO_FILE, THIRD_AGREES), ""),
+    "only the recipient knows, no vote": (DIFFERING, known({}, NO_FILE), "no damage"),
+}
+
+
+@table(("copy", "evidence", "reason"), COPIES)
+def test_find_copy_obstacle(copy, evidence, reason):
+    obstacle = find_copy_obstacle(copy, evidence)
+    assert reason in obstacle if reason else obstacle == ""
