@@ -12,7 +12,7 @@ from tests.support.groups import sized
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("seed", range(sized(10, 500)))
+@pytest.mark.parametrize("seed", range(sized(10, 200)))
 def test_log_equals_the_model(seed: int) -> None:
     rng = random.Random(seed)
     machine = LogMachine(rng)

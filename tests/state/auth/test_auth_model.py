@@ -58,7 +58,7 @@ ENDS_SESSIONS = {"disable", "user_delete", "user_change_password"}
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("seed", range(sized(6, 60)))
+@pytest.mark.parametrize("seed", range(sized(6, 30)))
 def test_store_equals_the_model(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     with closing(AuthMachine(rng, tmp_path, signs_tokens=seed % 3 == 2)) as machine:

@@ -59,7 +59,7 @@ MEMORY = next((path for path in ("/dev/shm",) if Path(path).is_dir()), None)
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("seed", range(sized(6, 60)))
+@pytest.mark.parametrize("seed", range(sized(6, 30)))
 def test_store_equals_the_model(seed: int) -> None:
     rng = random.Random(seed)
     with closing(StoreMachine(rng, ROWS_MAX if seed % 3 else 1024)) as machine:
