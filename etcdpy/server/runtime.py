@@ -160,9 +160,6 @@ class Runtime:
         old = member.state
         self.snapshots.state_replaced()
         old.backend.abandon()
-        if old.damage.is_found:
-            # The skipped entries may have changed passwords. `AuthStore` enables the tokens again.
-            self._platform.tokens.disable()
         try:
             if self.background.comparison.standing.is_in_doubt:
                 databases.keep_differing(snapshot.index)
@@ -176,6 +173,8 @@ class Runtime:
             member.fail("failed to install a snapshot", error)
             raise
         assert backend.consistent_index == snapshot.index, f"{backend.consistent_index} in {snapshot.index}"
+        if old.damage.is_found or state.auth.revision != old.auth.revision:
+            state.auth.end_sessions()  # the skipped entries may have deleted users or changed passwords
         databases.clean(snapshot.index)
         member.history_id.snapshot_installed(snapshot.index)
         member.log.info(

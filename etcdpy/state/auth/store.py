@@ -123,6 +123,12 @@ class AuthStore:
         """Return the log index that has to be applied before `identify` can check the token, or 0."""
         return self.tokens.required_index(token.removeprefix(_BEARER))
 
+    def end_sessions(self) -> None:
+        """Invalidate all simple tokens, so that their clients log in again."""
+        self.tokens.disable()
+        if self.is_enabled:
+            self.tokens.enable()
+
     def password_hash_of(self, username: str) -> bytes:
         """Return the hash against which a login's password must be checked.
 

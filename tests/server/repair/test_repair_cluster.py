@@ -350,9 +350,10 @@ def test_a_repair_adopts_the_configuration_changes_since_the_halt() -> None:
     assert set(damaged.peers.transport.ids()) == {leader.machine.id, *leader.node.conf_state.learners}
 
 
-def test_a_repair_drops_the_simple_tokens() -> None:
+@pytest.mark.parametrize("is_repair", [True, False])
+def test_a_received_database_drops_the_simple_tokens(is_repair: bool) -> None:
     """The member skips the entries that the new database contains, and they may have changed a password."""
-    cluster = Cluster()
+    cluster = Cluster() if is_repair else Cluster(snapshot_count=2, snapshot_catchup_entries=1)
     leader, follower, _ = cluster.roles
     cluster.propose(
         leader, "auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword=HASHED_PASSWORD)
@@ -368,9 +369,26 @@ def test_a_repair_drops_the_simple_tokens() -> None:
         assert follower.member.state.auth.identify(results[0].response.token).username == "root"
         return str(results[0].response.token)
 
-    token = log_in()
-    halt(follower)
-    cluster.await_repair()
+    token, state = log_in(), follower.member.state
+    if is_repair:
+        halt(follower)
+        cluster.await_repair()
+    else:
+        cluster.disconnect(follower, *cluster.others(follower))
+        change = pb.AuthUserChangePasswordRequest(name="root", hashedPassword=HASHED_PASSWORD)
+        root = leader.member.state.auth.identify(token)
+        leader.run_pending(
+            leader.member.propose,
+            "auth_user_change_password",
+            change.SerializeToString(),
+            lambda _: None,
+            root,
+        )
+        for _ in range(10):
+            cluster.propose(leader, "alarm", pb.AlarmRequest())
+            cluster.pass_time(0.2)
+        cluster.reconnect()
+        cluster.run_until(lambda: follower.member.state is not state)
     with pytest.raises(InvalidAuthToken):
         follower.member.state.auth.identify(token)
     log_in()

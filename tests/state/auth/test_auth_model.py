@@ -54,7 +54,6 @@ WEIGHTS = {
     "role_grant_permission": 12,
     "role_revoke_permission": 5,
 }
-ENDS_SESSIONS = {"disable", "user_delete", "user_change_password"}
 
 
 @pytest.mark.sized
@@ -187,9 +186,7 @@ class AuthMachine:
         """Miss some changes, and receive them in a file of etcd's format. The token provider stays."""
         tokens = self.store.tokens
         self.store = AuthStore(self.backend, auth.NoTokens())  # the leader's
-        is_repair = self.rng.random() < 0.5
-        # The server ends sessions only when it repairs damage, so otherwise no missed change may end one.
-        for method in self.rng.sample([one for one in WEIGHTS if is_repair or one not in ENDS_SESSIONS], 3):
+        for method in self.rng.sample(list(WEIGHTS), 3):
             self.change(method)
         self.history.append("snapshot with the last three changes")
         file = io.BytesIO()
@@ -201,10 +198,9 @@ class AuthMachine:
             for bucket in ETCD_BUCKETS:
                 for key, value in snapshot.items(NAMES[bucket]):
                     self.backend.put(bucket, key, value)
-        if is_repair:
-            tokens.disable()
-            self.model.end_sessions()
         self.store = AuthStore(self.backend, tokens, bcrypt_cost=4)
+        self.store.end_sessions()
+        self.model.end_sessions()
 
     # Checks.
 
