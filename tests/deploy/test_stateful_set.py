@@ -170,7 +170,7 @@ def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     """The steps of lost-quorum.md, with its commands for `kubectl exec`."""
     first, stale, third, fourth, survivor = pods
     page = (DEPLOY.parent / "docs/operate/lost-quorum.md").read_text()
-    status, _, add, promotion = re.findall(r"kubectl -n etcd exec \S+ -- (.*)", page)
+    status, _, add, promotion = re.findall(r"kubectl -n etcd exec \S+ -- ([^&\n]*)", page)
     variables = {"ETCD_INITIAL_CLUSTER_STATE": "existing", "ETCD_JOIN_PASSWORD": "secret"}
 
     def run(pod: Pod, command: str) -> str:

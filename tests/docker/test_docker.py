@@ -278,7 +278,7 @@ def test_member_is_replaced_by_hand_and_with_a_password(project: Clone) -> None:
     healthy = {name: start for name, start in project.starts().items() if name != "m3"}
     (lost,) = (one["ID"] for one in project.ctl("member list")["members"] if one["name"] == "m3")
     project.run("docker compose down --volumes m3")
-    for command in REPAIR_BY_HAND.replace(" ID", f" {lost:x}").splitlines():
+    for command in REPAIR_BY_HAND.replace(" ID", f" {lost:x}").split("&&"):
         # Refused until the other members have been connected for five seconds.
         eventually(lambda command=command: project.run(command) is not None)
 
