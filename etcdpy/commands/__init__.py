@@ -2,7 +2,7 @@
 
     cli             `etcdpy`: reads the configuration and runs a member through `etcdpy.embed`
     container       the image's entry point, which prepares the environment for `cli`
-    container_*     what the scripts and services of `deploy/compose` run in the image
+    container_*     its choice of a volume, and what `deploy/compose` runs in the image
     config_check    `etcdpy --check-config`
     proxy           `etcdpy gateway` and `etcdpy grpc-proxy`
     ctl             `etcdpyctl`, which talks to a running cluster through `etcdpy.client`
@@ -15,3 +15,8 @@ import their code only when they run, to keep startup fast. No other package imp
 
 Start with `cli.py` for the server, or with the command table in `ctl/commands.py`.
 """
+
+from etcdpy.foundation.standard_streams import open_missing_streams
+
+# Every program imports this package first, so no library has opened a file yet.
+open_missing_streams()

@@ -13,6 +13,7 @@
     repeats         limits how often an event is logged
     periodic        periodic actions that share one timer
     systems         which features run on this operating system
+    standard_streams  replaces those that are closed when a program starts
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources
     deprecated      Python names from earlier releases
