@@ -47,6 +47,8 @@ if TYPE_CHECKING:
     from etcdpy.server.core.origin import Lineage
 
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
+# etcd's names for them in the log.
+STREAM_NAMES = {MESSAGE_STREAM: "stream Message", APP_STREAM: "stream MsgApp v2"}
 
 # The defaults, and also the minimums, of --raft-read-timeout and --raft-write-timeout.
 READ_TIMEOUT_S = WRITE_TIMEOUT_S = 5.0
@@ -141,6 +143,7 @@ class RemoteMember:
         writer = StreamWriter(transport, encoder, self._metrics)
         self.writers[kind] = writer
         self._activate()
+        self._log_stream("stream-writer-type", kind)
         return writer
 
     def detach(self, kind: str, writer: StreamWriter | None = None) -> None:
@@ -309,6 +312,7 @@ class RemoteMember:
         if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
             return None
         self._activate()
+        self._log_stream("stream-reader-type", kind)
         self._readers.add(kind)
         decoder: AppDecoder | MessageDecoder = (
             AppDecoder(self._local_member.member_id, self.member_id)
@@ -387,6 +391,15 @@ class RemoteMember:
             self.was_active = True
             self._metrics.active = True
             self._log.info("peer became active", **{"peer-id": f"{self.member_id:x}"})
+
+    def _log_stream(self, field: str, kind: str) -> None:
+        """Log a new stream in etcd's words, for which start scripts wait."""
+        self._log.info(
+            "established TCP streaming connection with remote peer",
+            **{field: STREAM_NAMES[kind]},
+            local_member_id=f"{self._local_member.member_id:x}",
+            remote_peer_id=f"{self.member_id:x}",
+        )
 
     def _deactivate(self, reason: str) -> None:
         if self.active_since is not None:
