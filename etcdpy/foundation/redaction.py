@@ -33,6 +33,12 @@ def hide_in_message(text: str) -> str:
     return _IN_MESSAGE.sub(HIDDEN, text) if "@" in text else text
 
 
+def hide_in_user(name: str) -> str:
+    """Redact what follows a colon in a user name that may be `name:password` by mistake."""
+    user, colon, _ = name.partition(":")
+    return f"{user}:{HIDDEN}" if colon else name
+
+
 def hide_in_setting(value: str, *, is_secret: bool = False) -> str:
     """Redact the whole value if `is_secret`; otherwise redact only private keys and URL credentials."""
     if is_secret and value:

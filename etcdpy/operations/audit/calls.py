@@ -14,6 +14,7 @@ from etcdpy.api.rpc.grpc.observation import Observation
 from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.net.tls.presented import presented_name
 from etcdpy.operations.audit import operations
 from etcdpy.operations.audit.keys import KeyLines
@@ -56,6 +57,15 @@ _WRITE_KINDS: Final = {
     "txn": operations.TXN,
     "lease_grant": operations.LEASE_GRANT,
     "lease_revoke": operations.LEASE_REVOKE,
+}
+_USER_FIELDS: Final[dict[type, str]] = {
+    pb.AuthenticateRequest: "name",
+    pb.AuthUserAddRequest: "name",
+    pb.AuthUserGetRequest: "name",
+    pb.AuthUserDeleteRequest: "name",
+    pb.AuthUserChangePasswordRequest: "name",
+    pb.AuthUserGrantRoleRequest: "user",
+    pb.AuthUserRevokeRoleRequest: "name",
 }
 _BY_PATH: Final = operations.BY_PATH
 _PUT: Final = operations.PUT
@@ -153,6 +163,8 @@ class AuditedCall(Observation):
         if self._has_proposed or operation is _WATCH or (error is None and operation.level > recorder.level):
             return
         request = _decode(operation, self.data)
+        if error is not None:
+            _hide_password(request)
         operation = operations.with_action(operation, request)
         outcome = _outcome_of_call(error, changes=operation.changes)
         if operation is operations.LOGIN:
@@ -234,6 +246,7 @@ class _Proposal:
         call, operation = self._call, self._operation
         recorder, caller, via = call.audit.recorder, call.caller(), call.via(operation)
         request = _decode(operation, self._data)
+        _hide_password(request)
         # Anybody can propose a request, but without a user it is refused when it is applied.
         may_apply = bool(caller.user) or not call.audit.member.state.auth.is_enabled
         if operation is not operations.TXN:
@@ -276,6 +289,13 @@ def _decode(operation: Operation, data: bytes) -> Any:
         return decode_request(operation.request_type, data)
     except FAULTS:
         return None
+
+
+def _hide_password(request: Any) -> None:
+    """Redact the user name in a failed request, which may have failed because it is `name:password`."""
+    field = _USER_FIELDS.get(type(request))
+    if field is not None:
+        setattr(request, field, hide_in_user(getattr(request, field)))
 
 
 def _message(response: Any, message_type: Any) -> Any:

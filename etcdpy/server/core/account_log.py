@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.foundation.addresses import host_of
+from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.foundation.repeats import Repeats
 from etcdpy.proto.auth_pb2 import Permission
 
@@ -80,7 +81,7 @@ class FailureLog:
         self._suppressed: dict[str, int] = {}
 
     def failed_login(self, user: str, remote: str) -> None:
-        self._warn("invalid authentication was requested", remote, user=user[:NAME_LENGTH_MAX])
+        self._warn("invalid authentication was requested", remote, user=hide_in_user(user)[:NAME_LENGTH_MAX])
 
     def rejected_token(self, remote: str) -> None:
         self._warn("invalid auth token", remote)
