@@ -15,6 +15,7 @@ from etcdpy.client.etcdctl_settings import (
 )
 from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
+from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.foundation.text_input import BOM, parse_bool, split_list
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ _FLAGS: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "keepalive_timeout": ("keepalive-timeout", parse_duration),
     "max_request_bytes": ("max-request-bytes", _parse_limit),
     "max_message_bytes": ("max-recv-bytes", _parse_limit),
+    "proxy_from_env": ("proxy-from-env", parse_bool),
 }
 
 
@@ -80,7 +82,7 @@ def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
     if "password" in given:
         return {"user": user}
     if password is None:
-        raise ValueError(f"the user {user!r} has no password; set {variable_name('password')}")
+        raise ValueError(f"the user {hide_in_user(user)!r} has no password; set {variable_name('password')}")
     return {"user": user, "password": password, "second_password": plain_password(password)}
 
 

@@ -15,6 +15,7 @@ from etcdpy.client.arguments import checked_interval, checked_timeout
 from etcdpy.client.errors import NotSent
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import split_list, unwrap
+from etcdpy.net.web_proxy import WebProxy, has_proxy
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -100,6 +101,8 @@ class Settings:
         follow_members: read the member list at this interval, and add the members' client URLs to the
             endpoints. The configured endpoints are never removed. A URL is added only after it has responded
             with the same cluster id.
+        proxy_from_env: connect through the proxy in `HTTPS_PROXY`, except to loopback and to the hosts in
+            `NO_PROXY`.
     """
 
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
@@ -117,6 +120,7 @@ class Settings:
     max_message_bytes: int = -1
     max_request_bytes: int = -1
     follow_members: float | None = None
+    proxy_from_env: bool = False
 
     def __post_init__(self) -> None:
         given: str | Iterable[str] = self.endpoints
@@ -128,6 +132,8 @@ class Settings:
             raise ValueError("a user needs a password, and a password its user")
         for text in self.endpoints:
             Endpoint.parse(text)
+        if self.proxy_from_env:
+            WebProxy.from_environment()  # raises if the variable is invalid
         tls: object = self.tls
         if not isinstance(tls, Tls | None):
             raise TypeError(f"`tls` is a `Tls`, such as `Tls(ca='ca.pem')`, not {type(tls).__name__}")
@@ -142,12 +148,13 @@ class Settings:
     def channel_options(self, endpoint: Endpoint) -> list[Option]:
         """Return the options for a grpcio channel."""
         ping_timeout_ms = _milliseconds(self.keepalive_timeout or _PING_TIMEOUT_S)
+        proxy = proxy_for(self, endpoint)
         options: list[Option] = [
             ("grpc.max_receive_message_length", -1),
             ("grpc.max_send_message_length", self.max_request_bytes),
             # A new client must not inherit the backoff of an earlier client that failed to connect.
             ("grpc.use_local_subchannel_pool", 1),
-            ("grpc.enable_http_proxy", 0),
+            ("grpc.enable_http_proxy", int(proxy is not None)),
             # A service config from DNS could make grpcio retry writes. Without one, it retries only an RPC
             # that it has not sent, or that the server has declared unprocessed (RFC 9113, section 8.7).
             ("grpc.service_config_disable_resolution", 1),
@@ -164,6 +171,8 @@ class Settings:
             ("grpc.keepalive_permit_without_calls", int(self.keepalive_without_calls)),
             ("grpc.http2.max_pings_without_data", 0),
         ]
+        if proxy is not None:
+            options.append(("grpc.http_proxy", proxy.url))
         if limits_responses(self):
             options.append(("grpc.service_config", _response_limits(self.max_message_bytes)))
         if endpoint.is_unix:
@@ -186,7 +195,7 @@ class Settings:
         if tls.verify:
             return options, tls.credentials()
         try:
-            shown = ssl.get_server_certificate((endpoint.host, endpoint.port), timeout=self.dial_timeout)
+            shown = _fetch_certificate(self, endpoint)
         except OSError as error:
             raise NotSent(f"{endpoint.text}: {error}", grpc.StatusCode.UNAVAILABLE) from error
         named = [] if tls.server_name else [("grpc.ssl_target_name_override", _certificate_name(shown))]
@@ -211,6 +220,7 @@ class SettingsArguments(TypedDict, total=False):
     max_message_bytes: int
     max_request_bytes: int
     follow_members: float | None
+    proxy_from_env: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,6 +277,27 @@ class Endpoint:
         if self.is_unix:
             return f"unix:{self.path}"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def proxy_for(settings: Settings, endpoint: Endpoint) -> WebProxy | None:
+    """Return the proxy through which an endpoint is reached, if any. Raises BadProxy."""
+    is_used = settings.proxy_from_env and has_proxy(endpoint.host, endpoint.port)
+    return WebProxy.from_environment() if is_used else None
+
+
+def _fetch_certificate(settings: Settings, endpoint: Endpoint) -> str:
+    """Return a server's certificate as PEM, without verifying it. Raises OSError."""
+    proxy = proxy_for(settings, endpoint)
+    if proxy is None:
+        return ssl.get_server_certificate((endpoint.host, endpoint.port), timeout=settings.dial_timeout)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    with (
+        proxy.connect(endpoint.host, endpoint.port, settings.dial_timeout) as plain,
+        context.wrap_socket(plain, server_hostname=endpoint.host) as connection,
+    ):
+        return ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"")
 
 
 def limits_responses(settings: Settings) -> bool:

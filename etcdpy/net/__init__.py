@@ -5,6 +5,7 @@
     tls                 certificate files, their verification by Go's rules, and TLS contexts
     connection_memory   the memory budget of a port's connections
     srv_records         SRV records in DNS
+    web_proxy           connections through the proxy in `HTTPS_PROXY`
 
 Every buffer, queue and wait that the other end can influence has a named limit; see the two `limits.py`.
 `http2` uses no socket and no clock, so tests can replay any sequence of events.

@@ -56,9 +56,10 @@ STATE = tuple(
 )
 # Go's text format of a message has one or two spaces here, depending on the build of the program.
 GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
-# The lines in the list of commands that etcdctl does not have.
+# The lines in the lists of commands and flags that etcdctl does not have.
 ADDED_COMMAND = re.compile(
     r"^  (doctor +Diagnoses|usage +Shows what|rollback +Restores a key|backup +Manages the"
+    r"| +--proxy-from-env\S*\s+connect"
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,
 )

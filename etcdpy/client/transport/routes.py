@@ -22,7 +22,7 @@ import grpc
 import grpc.aio
 
 from etcdpy.client.errors import NotSent, error_from_rpc
-from etcdpy.client.settings import Tls
+from etcdpy.client.settings import Tls, proxy_for
 from etcdpy.client.transport import forks
 from etcdpy.net.tls.settings import Setup, file_stamps
 from etcdpy.net.tls.watched_files import WatchedFiles
@@ -105,7 +105,7 @@ class Routes:
                     with self._lock:
                         self._direct.add(endpoint)
                 return endpoint.target, options, credentials
-        options = self._settings.channel_options(endpoint)
+        options = replace(self._settings, proxy_from_env=False).channel_options(endpoint)
         if not endpoint.is_unix:
             options.append(("grpc.default_authority", endpoint.target))
         return self._tunnels[endpoint].target, options, None
@@ -195,6 +195,7 @@ class Routes:
                 self._settings.dial_timeout,
                 observer,
                 is_lazy=isinstance(tls, TunneledTls),
+                proxy=proxy_for(self._settings, endpoint),
             )
         except OSError as error:
             self._reasons[endpoint] = str(error)

@@ -12,6 +12,7 @@ from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError,
 from etcdpy.commands.commandline.go_text import first_field
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client, read_password
+from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.text_input import as_argument, text_bytes
@@ -80,6 +81,8 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 1, "user add command requires user name as its argument")
     name, password = arguments[0], ""
     has_no_password = options.is_set("no-password")
+    if has_no_password and options.text("new-user-password"):
+        log_line("warn", "--new-user-password has no effect together with --no-password")
     if not has_no_password:
         password = options.text("new-user-password")
         if not password:

@@ -195,7 +195,7 @@ def datascale(arguments: Sequence[str], options: Options) -> None:
 
 def _read_memory_bytes(settings: Settings, when: str) -> float:
     """Return the first endpoint's resident memory, as reported in its metrics. Raises CommandError."""
-    dialer = Dialer(Endpoint.parse(settings.endpoints[0]), settings.tls, CLEANUP_TIMEOUT_SECONDS)
+    dialer = Dialer.like_client(settings, Endpoint.parse(settings.endpoints[0]), CLEANUP_TIMEOUT_SECONDS)
     text = ""
     try:
         text = dialer.get("/metrics", CLEANUP_TIMEOUT_SECONDS).text

@@ -166,11 +166,15 @@ def open_client(options: Options, *, authenticate: bool = True) -> CommandClient
     Args:
         authenticate: fetch the auth token now. Not needed before `for_endpoint`, which fetches its own.
     """
+    from etcdpy.commands.ctl.ineffective import find_ineffective
+
     options = apply_environment(options)
     printer = Printer(options.text("write-out"), options.is_set("hex"))
     token = options.text("auth-jwt-token")
     user = None if token else read_credentials(options)
     client = create_client(options, read_endpoints(options), read_tls_options(options), user, printer, token)
+    for warning in find_ineffective(options, client.settings):
+        log_line("warn", warning)
     if authenticate:
         client.authenticate()
     return client
@@ -189,6 +193,7 @@ def create_client(
     Raises CommandError.
     """
     from etcdpy.client.settings import BadEndpoint, Settings
+    from etcdpy.net.web_proxy import BadProxy
 
     printer.check_format()
     sent, received = options.number("max-request-bytes"), options.number("max-recv-bytes")
@@ -209,8 +214,9 @@ def create_client(
             keepalive_timeout=options.seconds("keepalive-timeout"),
             max_request_bytes=sent if sent > 0 else REQUEST_BYTES_MAX,
             max_message_bytes=received if received > 0 else RESPONSE_BYTES_MAX,
+            proxy_from_env=options.is_set("proxy-from-env"),
         )
-    except BadEndpoint as error:
+    except (BadEndpoint, BadProxy) as error:
         raise CommandError(str(error), EXIT_BAD_CONNECTION) from error
     return CommandClient(options, settings, printer)
 
@@ -308,6 +314,8 @@ def read_credentials(
     """
     name = options.text(user)
     if not name:
+        if options.text(password):
+            log_line("warn", f"--{password} has no effect without --{user}")
         return None
     name, given = split_user(name, options.text(password))
     return name, read_password("Password: ", keep_mark=True) if given is None else given

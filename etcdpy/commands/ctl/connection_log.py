@@ -23,7 +23,7 @@ DIAGNOSIS_TIMEOUT_S_MAX: Final = 2.0
 
 _failed: set[Key] = set()
 # Diagnoses that have not been logged yet.
-_diagnoses: dict[Key, Future[Failure | None]] = {}
+_diagnoses: dict[Key, tuple[Settings, Future[Failure | None]]] = {}
 _writers: list[Future[None]] = []
 
 
@@ -35,7 +35,7 @@ def note_failure(settings: Settings, endpoint: Endpoint) -> None:
     if key in _failed:
         return
     _failed.add(key)
-    _diagnoses[key] = threads.start(_diagnose, settings, endpoint)
+    _diagnoses[key] = settings, threads.start(_diagnose, settings, endpoint)
     keys = [(text, id(settings.tls)) for text in settings.endpoints]
     if _failed.issuperset(keys):
         _writers.append(threads.start(_write, keys))
@@ -56,8 +56,9 @@ def forget_failures() -> None:
 
 
 def _write(keys: list[Key]) -> None:
+    failed: Settings | None = None
     for key in keys:
-        diagnosis = _diagnoses.pop(key, None)
+        settings, diagnosis = _diagnoses.pop(key, (None, None))
         if diagnosis is not None and (failure := diagnosis.result()) is not None:
             from etcdpy.operations.doctor.report import safe_text
 
@@ -67,6 +68,11 @@ def _write(keys: list[Key]) -> None:
                 "remedy": failure.remedy,
             }
             log_line("warn", "cannot connect", endpoint=key[0], **fields)
+            failed = settings
+    if failed is not None:
+        from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
+
+        warn_of_unused_proxy(failed)
 
 
 def _diagnose(settings: Settings, endpoint: Endpoint) -> Failure | None:
@@ -74,4 +80,4 @@ def _diagnose(settings: Settings, endpoint: Endpoint) -> Failure | None:
     from etcdpy.operations.doctor.sockets import Dialer
 
     timeout_s = settings.dial_timeout if settings.dial_timeout > 0 else DIAGNOSIS_TIMEOUT_S_MAX
-    return diagnose(Dialer(endpoint, settings.tls, min(timeout_s, DIAGNOSIS_TIMEOUT_S_MAX)))
+    return diagnose(Dialer.like_client(settings, endpoint, min(timeout_s, DIAGNOSIS_TIMEOUT_S_MAX)))

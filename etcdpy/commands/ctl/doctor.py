@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.doctor_text import report_text
+from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.commands.ctl.usage import connection_flags
 from etcdpy.operations.doctor.gathering import gather
@@ -45,4 +46,5 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
     else:
         write(report_text(report, has_borders=printer.format == "table", program=program))
     if report.level is not Severity.HEALTHY:
+        warn_of_unused_proxy(settings)
         raise CommandError("", int(report.level))

@@ -56,6 +56,7 @@ GLOBAL: Final = (
     ),
     Flag("discovery-srv", "", "domain name to query for SRV records describing cluster endpoints", short="d"),
     Flag("discovery-srv-name", "", "service name to query when using DNS discovery"),
+    Flag("proxy-from-env", False, "connect through the proxy in HTTPS_PROXY, except to hosts in NO_PROXY"),
 )
 GET: Final = (
     Flag("consistency", "l", "Linearizable(l) or Serializable(s)"),

@@ -34,7 +34,7 @@ SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResp
 # Flags that are copied into suggested commands. Passwords and tokens are excluded.
 CONNECTION_FLAGS: Final = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "cacert", "cert", "key", "user", "dial-timeout"),
-    *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify"),
+    *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify", "proxy-from-env"),
 )
 
 

@@ -26,6 +26,7 @@ from etcdpy.net.tls.contexts import ReloadingContext
 if TYPE_CHECKING:
     from etcdpy.net.tls.contexts import Observer
     from etcdpy.net.tls.settings import Setup
+    from etcdpy.net.web_proxy import WebProxy
 
     Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -57,10 +58,12 @@ class Tunnel:
         observer: Observer | None = None,
         *,
         is_lazy: bool = False,
+        proxy: WebProxy | None = None,
     ) -> None:
         self._context = ReloadingContext(setup, observer, may_block=not is_lazy)
         self._is_lazy = is_lazy
         self._address = address
+        self._proxy = proxy
         self._name = name
         self._timeout_s = timeout_s
         self._writers: set[asyncio.StreamWriter] = set()
@@ -126,6 +129,9 @@ class Tunnel:
         async with asyncio.timeout(self._timeout_s):
             if isinstance(address, str):
                 return await asyncio.open_unix_connection(address, ssl=context, server_hostname=self._name)
+            if self._proxy is not None:
+                plain = await asyncio.to_thread(self._proxy.connect, *address, self._timeout_s)
+                return await asyncio.open_connection(sock=plain, ssl=context, server_hostname=self._name)
             try:
                 return await asyncio.open_connection(*address, ssl=context, server_hostname=self._name)
             except UnicodeError as error:  # a DNS label is empty or too long

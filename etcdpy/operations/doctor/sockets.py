@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from email.utils import mktime_tz, parsedate_tz
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client.settings import Endpoint, Tls
+from etcdpy.client.settings import Endpoint, Tls, proxy_for
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
@@ -26,6 +26,9 @@ from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+    from etcdpy.client.settings import Settings
+    from etcdpy.net.web_proxy import WebProxy
 
 # Even with --metrics=extensive, etcd's metrics are smaller than 1 MB.
 PAGE_BYTES_MAX: Final = 8 << 20
@@ -55,7 +58,10 @@ class Dialer:
         url: the endpoint's URL. For TCP, the scheme is `https` if the connections use TLS, otherwise `http`.
     """
 
-    def __init__(self, endpoint: Endpoint, tls: Tls | None, timeout_s: float) -> None:
+    def __init__(
+        self, endpoint: Endpoint, tls: Tls | None, timeout_s: float, proxy: WebProxy | None = None
+    ) -> None:
+        self._proxy = proxy
         self.endpoint = endpoint
         self.tls = tls or Tls()
         self.timeout_s = timeout_s
@@ -68,6 +74,11 @@ class Dialer:
             self._authority = endpoint.target
             self.url = f"{'https' if self.is_secure else 'http'}://{endpoint.target}"
 
+    @classmethod
+    def like_client(cls, settings: Settings, endpoint: Endpoint, timeout_s: float) -> Dialer:
+        """Return a dialer that uses a client's TLS settings and proxy."""
+        return cls(endpoint, settings.tls, timeout_s, proxy_for(settings, endpoint))
+
     @property
     def server_name(self) -> str:
         """The host name that the server's certificate must match."""
@@ -75,6 +86,11 @@ class Dialer:
 
     def connect(self) -> socket.socket:
         """Return a connection without TLS. Raises ConnectionFailed."""
+        if self._proxy is not None:
+            try:
+                return self._proxy.connect(self.endpoint.host, self.endpoint.port, self.timeout_s)
+            except OSError as error:
+                raise ConnectionFailed(Cause.NO_ROUTE, str(error)) from error
         errors: list[OSError] = []
         for family, address in self._addresses():
             connection = None

@@ -88,7 +88,7 @@ class Access:
 
     def dialer(self, url: str) -> Dialer:
         """Return a dialer for a URL. Raises BadEndpoint."""
-        return Dialer(Endpoint.parse(url), self.settings.tls, self.settings.dial_timeout)
+        return Dialer.like_client(self.settings, Endpoint.parse(url), self.settings.dial_timeout)
 
     def port_without_certificate(self, url: str) -> TlsPort | None:
         """Inspect a port without a client certificate; None if the handshake fails. Raises BadEndpoint."""
