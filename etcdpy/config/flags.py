@@ -54,6 +54,8 @@ EMPTY_IS_SET = ("join",)
 V2_DEPRECATION_DEFAULT = "write-only"
 ROTATION_DEFAULT = '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 AUDIT_LEVELS = ("admin", "writes", "all")
+# The values of `--audit-log-path` that are no files, with their descriptors.
+AUDIT_STREAMS = {"-": 1, "/dev/stdout": 1, "/dev/stderr": 2}
 
 DATA_DIR = path(DATA_DIR_DEFAULT)
 WAL_DIR: ValueType[Path | None] = path(None)

@@ -12,7 +12,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.metrics import Family
 from etcdpy.operations.audit.calls import CallAudit, outcome_of_failure, revocation_fields
 from etcdpy.operations.audit.lines import id_field
-from etcdpy.operations.audit.output import Writer, open_output
+from etcdpy.operations.audit.output import AuditFile, Writer, open_output
 from etcdpy.operations.audit.recorder import CHANGED, REFUSED, WRITES, Recorder
 from etcdpy.operations.audit.v2 import V2Audit
 
@@ -43,10 +43,16 @@ class Audit:
         size_megabytes = config.audit_log_maxsize or ROTATED_MEGABYTES_DEFAULT
         rotation = Rotation(size_megabytes=size_megabytes, backups_max=config.audit_log_maxbackup)
         try:
-            self._writer = Writer(*open_output(config.audit_log_path, rotation))
+            output, batch_bytes = open_output(config.audit_log_path, rotation)
         except OSError as error:
             reason = error.strerror or error
             raise ConfigError(f"cannot open --audit-log-path {config.audit_log_path}: {reason}") from error
+        if isinstance(output, AuditFile) and output.was_public:
+            self._warn(
+                "all users had access to the audit log; changing its mode to 0600",
+                hint="to let a group read it, set the mode 0640",
+            )
+        self._writer = Writer(output, batch_bytes)
         self._recorder = Recorder(config, self._writer)
         self._calls: CallAudit | None = None
         self._ticks = self._logged_lines = 0
@@ -57,6 +63,10 @@ class Audit:
         """Return the router's hook."""
         self._calls = CallAudit(self._recorder, member)
         return self._calls.observe
+
+    def reopen(self) -> None:
+        """Release a file that was rotated away, and open its successor. This does not block."""
+        self._writer.wake()
 
     def lease_expired(self, lease_id: int, result: Result) -> None:
         """Record the result of a revocation that this member has proposed as the leader."""

@@ -15,13 +15,12 @@ from collections import deque
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.config.flags import AUDIT_STREAMS
 from etcdpy.config.logs.outputs import RotatedFile, Rotation, open_to_append
 
 if TYPE_CHECKING:
     from etcdpy.config.logs.outputs import Output
 
-STANDARD_OUTPUT: Final = "-"
-_STREAMS: Final = {STANDARD_OUTPUT: 1, "/dev/stdout": 1, "/dev/stderr": 2}
 FILE_BATCH_BYTES: Final = 1 << 16
 # The thread waits this long for further lines, so that it takes the GIL once for many of them.
 GATHER_S: Final = 0.05
@@ -30,13 +29,19 @@ CLOSE_S_MAX: Final = 1.0
 
 
 class AuditFile(RotatedFile):
-    """A rotated file that has only whole lines, and is created again if it was moved or removed."""
+    """A rotated file that has only whole lines, and is created again if it was moved or removed.
+
+    Attributes:
+        was_public: whether all users had access to the file. Any other mode is the operator's, and is kept.
+    """
 
     def __init__(self, path: Path, rotation: Rotation) -> None:
         super().__init__(path, rotation)
         assert self._descriptor is not None, path
-        with contextlib.suppress(PermissionError):  # another user owns the file
-            os.fchmod(self._descriptor, 0o600)
+        self.was_public = bool(os.fstat(self._descriptor).st_mode & stat.S_IRWXO)
+        if self.was_public:
+            with contextlib.suppress(OSError):  # another user owns the file, or the volume has no modes
+                os.fchmod(self._descriptor, 0o600)
         # After a power cut, the last line may be incomplete.
         self._is_torn = False
         self._start_of_write = 0
@@ -46,7 +51,7 @@ class AuditFile(RotatedFile):
 
     def write(self, line: bytes) -> bool:
         try:
-            self._reopen_if_gone()
+            self.reopen_if_gone()
         except OSError:
             return False
         data = b"\n" + line if self._is_torn else line
@@ -65,15 +70,35 @@ class AuditFile(RotatedFile):
         self._start_of_write = os.lseek(self._descriptor, 0, os.SEEK_END)
         return super()._append(line)
 
-    def _reopen_if_gone(self) -> None:
+    def _rotate(self) -> None:
+        assert self._descriptor is not None, self._path
+        previous = os.fstat(self._descriptor)
+        super()._rotate()
+        self._inherit_mode(previous)
+
+    def _inherit_mode(self, previous: os.stat_result) -> None:
+        """Give a new file the mode of its predecessor, unless that would let another group in.
+
+        The group is not changed, because the systemd unit kills a process that calls chown.
+        """
+        assert self._descriptor is not None, self._path
+        with contextlib.suppress(OSError):
+            if os.fstat(self._descriptor).st_gid == previous.st_gid:
+                os.fchmod(self._descriptor, 0o600 | previous.st_mode & stat.S_IRWXG)
+
+    def reopen_if_gone(self) -> None:
+        """Open the path again if it no longer leads to the open file. Raises OSError."""
         assert self._descriptor is not None, self._path
         opened = os.fstat(self._descriptor)
         with contextlib.suppress(FileNotFoundError):
             if os.path.samestat(opened, self._path.stat()):
                 self._bytes = min(self._bytes, opened.st_size)  # logrotate may have emptied it
                 return
+        is_new = not self._path.exists()
         replaced, self._descriptor = self._descriptor, open_to_append(self._path)
         os.close(replaced)
+        if is_new:
+            self._inherit_mode(opened)
         self._bytes, self._is_torn = os.fstat(self._descriptor).st_size, False
 
 
@@ -103,8 +128,8 @@ class _Stream:
 def open_output(name: str, rotation: Rotation) -> tuple[Output, int]:
     """Return the output and the size of its writes. Raises OSError."""
     # Writes of this size to a pipe are never mixed with the lines of another writer.
-    if name in _STREAMS:
-        return _Stream(os.dup(_STREAMS[name])), select.PIPE_BUF
+    if name in AUDIT_STREAMS:
+        return _Stream(os.dup(AUDIT_STREAMS[name])), select.PIPE_BUF
     path = Path(name)
     if not path.exists() or path.is_file():
         return AuditFile(path.resolve(), rotation), FILE_BATCH_BYTES  # a link must not be rotated away
@@ -135,6 +160,7 @@ class Writer:
         self._worker.start()
 
     def wake(self) -> None:
+        """Make the thread write the queued lines. Even without any, it reopens a file that was moved."""
         self.is_idle = False
         self._woken.set()
 
@@ -152,6 +178,9 @@ class Writer:
             self._woken.clear()
             self.is_idle = True  # before the queue is read, so that no line is missed
             is_last = is_last or self._closing.is_set()
+            if not self.queue and not is_last and isinstance(self._output, AuditFile):
+                with contextlib.suppress(OSError):  # the next write tries again, and reports a failure
+                    self._output.reopen_if_gone()
             self._write_queued()
         self._output.close()
 

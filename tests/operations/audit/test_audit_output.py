@@ -187,6 +187,17 @@ def test_existing_file_is_made_private_and_continued_on_a_new_line(tmp_path):
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
+def test_group_keeps_its_access_after_a_restart_and_a_rotation(tmp_path):
+    (path := tmp_path / "audit.log").touch()
+    path.chmod(0o640)
+    log = Log(path, audit_log_maxsize=1)
+    path.rename(tmp_path / "moved")
+    log.put(1200)
+    eventually(lambda: log.audit._writer.written_lines == 1200)
+    log.close()
+    assert [stat.S_IMODE(file.stat().st_mode) for file in tmp_path.iterdir()] == [0o640] * 3
+
+
 def test_file_that_was_moved_away_is_created_again(tmp_path):
     log = Log(path := tmp_path / "audit.log")
     path.rename(tmp_path / "moved")
