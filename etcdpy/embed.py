@@ -37,6 +37,7 @@ from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.http.keys import V2Api
 from etcdpy.api.v2.raft_statistics import Statistics
 from etcdpy.config import process
+from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import NEEDS_TRACING
@@ -65,11 +66,10 @@ from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
-from etcdpy.server.startup import bootstrap, force_flag
+from etcdpy.server.startup import bootstrap, force_flag, root_user
 from etcdpy.server.startup.advice import with_database_reminder, with_way_out
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles
-from etcdpy.server.startup.root_user import create_root_user
 from etcdpy.state.auth import AuthError, CorruptAuth
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
@@ -140,6 +140,7 @@ class Server:
     def __init__(
         self, config: Config, log: Logger, cluster: Cluster | None, tls: PeerTls | None = None
     ) -> None:
+        root_user.prepare(config, log, creates_cluster=cluster is not None and not config.is_joining)
         self.config = config
         self.log = log
         self._loop = asyncio.get_running_loop()
@@ -196,6 +197,7 @@ class Server:
         self._certificates = _member_certificates(config)
         self.lock = -1
         self.root_password = ""
+        self._secures_existing = False
         self.is_founder = not config.is_joining
         self._advancer: asyncio.Task[None] | None = None
         self._listeners: Listeners | None = None
@@ -220,6 +222,10 @@ class Server:
     def attach_audit(self, audit: Audit) -> None:
         """Record requests in an audit log, which `stop` closes. Call this before `serve`."""
         self._audit = audit
+
+    def _reopen_audit_log(self) -> None:
+        if self._audit is not None:
+            self._audit.reopen()
 
     def _on_published(self) -> None:
         if not self._published.done():
@@ -285,10 +291,11 @@ class Server:
         await _first(self._published, self.failed)
         if self.config.join and self.member.is_learner and not self.failed.done():
             await self._become_voter()
+        if self.root_password and not self.failed.done():
+            await self._enable_authentication()
         if self.failed.done():
             return
-        if self.root_password:
-            await self._enable_authentication()
+        root_user.finish(self.config)
         await self._listeners.start()
         if self._console is not None:
             self._console.start(self._listeners)
@@ -343,7 +350,7 @@ class Server:
 
     async def _enable_authentication(self) -> None:
         """Apply the root password, or warn that the cluster stays open."""
-        if self.is_founder:
+        if root_user.is_pending(self.member) or (self.is_founder and self._secures_existing):
             await self._create_root_user()
         if not (self.member.state.auth.is_enabled or self.failed.done()):
             self.log.warn(
@@ -353,7 +360,7 @@ class Server:
 
     async def _create_root_user(self) -> None:
         made: asyncio.Future[Exception | None] = self._loop.create_future()
-        create_root_user(self.member, self.api.hash_password, self.root_password, made.set_result)
+        root_user.create_root_user(self.member, self.api.hash_password, self.root_password, made.set_result)
         await _first(made, self.failed)
         error = made.result() if made.done() else None
         if error is not None:
@@ -482,6 +489,8 @@ async def start(
         log.info("distributed tracing setup enabled")
     if has_slow_checksums():
         log.warn(SLOW_CHECKSUMS)
+    for warning in find_ineffective(config):
+        log.warn(warning)
     backup = _backup(config, log)
     bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
@@ -495,8 +504,10 @@ async def start(
         log.info("starting an etcd server", **fields)
         if has_data and config.force_new_cluster:
             await _check_force(config, log, tls)
+        elif config.force_new_cluster:
+            log.warn("--force-new-cluster has no effect without data", data_dir=str(config.data_dir))
         if config.join:
-            server = await _join(config, log, tls, root_password)
+            server = await _join(config, log, tls, root_password or config.initial_root_password)
         else:
             server = Server(config, log, None if has_data else await find_cluster(config, log, tls, srv), tls)
     except BaseException:
@@ -507,7 +518,8 @@ async def start(
     server.lock = lock
     if audit is not None:
         server.attach_audit(audit)
-    server.root_password = root_password
+    server.root_password = root_password or config.initial_root_password
+    server._secures_existing = bool(root_password)
     try:
         if backup is not None:
             server.attach_backup(backup)
@@ -559,6 +571,8 @@ async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password:
             bootstrap.check_no_database(where, _databases_before_start(config, log))
         place = await find_place(config, log, tls, root_password)
         settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
+        if settings.is_joining and is_founder(config, place.cluster.local.id):
+            root_user.mark_pending(config)  # the other founders were faster, but may not have finished
         server = Server(settings, log, place.cluster, tls)
     server.is_founder = is_founder(config, server.member.member_id)
     return server
@@ -615,6 +629,7 @@ async def _run(
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
+    loop.add_signal_handler(signal.SIGHUP, lambda: None)  # logrotate may send it at any time
     where = bootstrap.layout(config)
     crash_note = CrashNote(where.snap_dir)
     if os.access(where.lock, os.W_OK):  # a directory that is new or belongs to etcd gets no note yet
@@ -639,6 +654,7 @@ async def _run(
         raise
     crash_note.arm()
     faults.member = server.member
+    loop.add_signal_handler(signal.SIGHUP, server._reopen_audit_log)
     if server._listeners is not None:
         server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
     if not server.failed.done():
@@ -667,8 +683,7 @@ async def _run(
 
 def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
     """Return the TLS settings for peer connections, or None if peer TLS is not configured."""
-    wanted = (config.peer_cert_file, config.peer_auto_tls, config.peer_trusted_ca_file, config.discovery_srv)
-    if not any(wanted):
+    if not config.has_peer_tls:
         return None
     # Imported here because `cryptography` is slow to import and most members in tests use no TLS.
     from etcdpy.api.peer.tls import PeerTls

@@ -9,8 +9,11 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import socket
 import sys
+import threading
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
@@ -20,6 +23,7 @@ if not is_unix():
 
 from etcdpy.commands.commandline.programs import find_program
 from etcdpy.config import help as config_help
+from etcdpy.config import image_variables
 from etcdpy.config import validation as config_rules
 from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.config.logs.logger import Level, Logger, open_logger
@@ -36,9 +40,10 @@ from etcdpy.config.sources import (
     parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from etcdpy.config.settings import Config
 
@@ -63,11 +68,29 @@ def run_command(arguments: list[str], root_password: str) -> int:
         return run_proxy(arguments[0], arguments[1:])
     if elsewhere := find_program(arguments):
         return exit_with_message(elsewhere, EXIT_BAD_SETTINGS)
+    with ignoring_hangups():
+        return run_member(arguments, root_password)
+
+
+@contextmanager
+def ignoring_hangups() -> Iterator[None]:
+    """Ignore SIGHUP while the server is imported, which can take seconds. `embed.run` then handles it."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, previous)
+
+
+def run_member(arguments: list[str], root_password: str) -> int:
     messages: list[DeferredLog] = []
     is_check = False
     try:
         is_check = parse_arguments(arguments).get(CHECK_CONFIG, False)
-        config = load(arguments, os.environ, messages, default_host)
+        config = load_settings(arguments, messages)
         if is_check:
             return check_config(config, messages)
         log = open_log(config)
@@ -102,6 +125,27 @@ def run_command(arguments: list[str], root_password: str) -> int:
     from etcdpy.commands import greeting
 
     return embed.run(config, log, root_password, greeting.greet if greeting.is_wanted(config) else None)
+
+
+def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> Config:
+    """Load the settings like `load`, and add the `image_variables`."""
+    warnings = image_variables.empty_password_warnings(os.environ)
+    password = problem = ""
+    try:
+        password = image_variables.take_root_password(os.environ)
+    except image_variables.BadVariable as error:
+        problem = str(error)
+    if unwrap(password) != password:
+        warnings.append(image_variables.WRAPPED_PASSWORD)
+    config = load(arguments, os.environ, messages, default_host)
+    config.initial_root_password, config.root_password_error = password, problem
+    if image_variables.wants_debug(os.environ):
+        if not config.is_set("log-level"):
+            config.log_level = "debug"
+        elif config.log_level != "debug":
+            warnings.append(f"{image_variables.DEBUG} has no effect, because the log level is set")
+    messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)
+    return config
 
 
 def run_proxy(name: str, arguments: Sequence[str]) -> int:

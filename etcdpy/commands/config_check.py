@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.config import validation
+from etcdpy.config.flags import AUDIT_STREAMS
+from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, check_log_settings
 from etcdpy.config.logs.outputs import BadLogSetting, Rotation, is_file
 from etcdpy.config.value_types import ConfigError
@@ -70,7 +72,7 @@ def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> b
 
 def _check(config: Config, found: Findings) -> None:
     steps = (_check_flags, _check_log, _check_addresses, _check_directories, _check_backup, _check_cluster)
-    for step in (*steps, _check_tls):
+    for step in (*steps, _check_root_password, _check_tls):
         try:
             step(config, found)
         except ConfigError as error:
@@ -91,6 +93,7 @@ def _check_flags(config: Config, found: Findings) -> None:
         found.warnings.append("--client-cert-auth has no effect on http; use https in --listen-client-urls")
     warnings = validation.find_warnings(config)
     found.warnings += [_line(text, fields) for text, fields in warnings if text not in validation.ROUTINE]
+    found.warnings += find_ineffective(config)
     if has_slow_checksums():
         found.warnings.append(SLOW_CHECKSUMS)
     if config.enable_distributed_tracing and not all(map(find_spec, TRACING_PACKAGES)):
@@ -102,6 +105,8 @@ def _check_log(config: Config, found: Findings) -> None:
     check_log_settings(config.log_outputs, config.log_level, config.log_format, rotation)
     for output in filter(is_file, config.log_outputs):
         _check_writable("--log-outputs", Path(output), found, is_directory=False)
+    if config.audit_log_path not in ("", *AUDIT_STREAMS):
+        _check_writable("--audit-log-path", Path(config.audit_log_path), found, is_directory=False)
 
 
 def _check_addresses(config: Config, found: Findings) -> None:
@@ -161,8 +166,7 @@ def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: boo
 
 def _check_cluster(config: Config, found: Findings) -> None:
     """Check `--join` and `--initial-cluster`, if the member would use them."""
-    has_data = bootstrap.layout(config).wal_dir.is_dir() and bootstrap.has_data(config)
-    if has_data or config.discovery_srv or config.discovery_endpoints:
+    if _has_data(config) or config.discovery_srv or config.discovery_endpoints:
         return
     if config.join:
         from etcdpy.operations.join.cluster_api import ClusterApi  # the gRPC library is slow to import
@@ -186,6 +190,19 @@ def _check_cluster(config: Config, found: Findings) -> None:
         if all(url.is_unix or is_ip(url.host) or url.host == "localhost" for url in urls):
             raise
         found.warnings.append(f"{error}; the member starts only if DNS gives both the same address")
+
+
+def _has_data(config: Config) -> bool:
+    return bootstrap.layout(config).wal_dir.is_dir() and bootstrap.has_data(config)
+
+
+def _check_root_password(config: Config, found: Findings) -> None:
+    if not config.root_password_error:
+        return
+    if _has_data(config) or config.is_joining or config.join:
+        found.warnings.append(f"{config.root_password_error}; this stops only a new cluster")
+    else:
+        found.errors.append(config.root_password_error)
 
 
 def _check_tls(config: Config, found: Findings) -> None:

@@ -1,11 +1,7 @@
 """Entry point of the container image: runs `etcdpy`, accepting the conventions of other etcd images.
 
-    ETCD_ROOT_PASSWORD, ETCD_ROOT_PASSWORD_FILE
-        the root password; a cluster without users starts with authentication enabled
-    ALLOW_NONE_AUTHENTICATION
-        if `no`, refuse to start without a root password, because everyone would have full access
-    BITNAMI_DEBUG
-        `true` sets `ETCD_LOG_LEVEL=debug`
+A root password (`config.image_variables`) enables authentication in any cluster without users, not only in a
+new one.
 
 All other settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the
 volume and clients are served on all addresses. Other images expect `etcd` as the first argument, so a leading
@@ -21,31 +17,32 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from etcdpy.commands import cli
+from etcdpy.commands import cli, container_volume
 from etcdpy.config.flags import variable_of
-from etcdpy.foundation.text_input import BOM, read_password_file, unwrap
+from etcdpy.config.image_variables import (
+    ALLOW_NONE,
+    PASSWORD,
+    WRAPPED_PASSWORD,
+    BadVariable,
+    empty_password_warnings,
+    take_root_password,
+)
+from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, MutableMapping, Sequence
 
-PASSWORD, PASSWORD_FILE = "ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"
-ALLOW_NONE = "ALLOW_NONE_AUTHENTICATION"
-DEBUG = "BITNAMI_DEBUG"
-LOG_LEVEL = "ETCD_LOG_LEVEL"
 # These defaults are not set with ENV in the image, because setting both a variable and its flag is an error.
 DEFAULTS = {
-    "data-dir": "/var/lib/etcd",
+    "data-dir": str(container_volume.OWN),
     "listen-client-urls": "http://0.0.0.0:2379",
     "advertise-client-urls": "http://0.0.0.0:2379",
 }
 SERVER_NAMES = frozenset(("etcd", "etcdpy"))
-YES = frozenset(("yes", "true", "1"))
-NO = frozenset(("no", "false", "0"))
+# Set by docker-compose.yml: names of variables in `.env`. It is also the prefix of those that it has renamed.
+DOTENV = "ETCDPY_DOTENV"
+NEED_NO_DATA = frozenset(("h", "help", "version"))
 EXIT_NOT_FOUND = 127
-
-
-class BadVariable(Exception):
-    """An environment variable is invalid. The message names the variable and the reason."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -58,11 +55,13 @@ def main(argv: Sequence[str] | None = None) -> int:
     warnings = find_empty_variables(arguments, os.environ)
     try:
         password = take_root_password(os.environ)
-    except BadVariable as error:
+        warnings += take_dotenv(os.environ, password)
+        warnings += choose_volume(arguments, os.environ)
+    except (BadVariable, container_volume.NeedsImport) as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
     if unwrap(password) != password:
-        warnings.append("the quotes or spaces around the root password are part of it")
+        warnings.append(WRAPPED_PASSWORD)
     for warning in warnings:
         sys.stderr.write(f"warning: {warning}\n")
     set_defaults(arguments, os.environ)
@@ -71,52 +70,48 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str]:
     """Return warnings about variables that are set but empty, a common accident with templates."""
-    values = {name.removeprefix(BOM): value.removesuffix("\r") for name, value in environment.items()}
-    empty = {name for name, value in values.items() if not unwrap(value.removeprefix(BOM))}
-    has_password = values.get(PASSWORD, "").removeprefix(BOM) or unwrap(values.get(PASSWORD_FILE, ""))
+    return empty_password_warnings(environment) + [
+        f"{variable} is empty, so the image's default is used: {value}"
+        for variable, value in missing_defaults(arguments, environment).items()
+        if variable in environment
+    ]
+
+
+def take_dotenv(environment: MutableMapping[str, str], password: str) -> list[str]:
+    """Give the variables from Compose's `.env` their own names back. Return warnings about unused ones.
+
+    Call this after `take_root_password`, with its result. `cli` then applies them only to a new cluster.
+    """
     warnings = []
-    if not has_password and unwrap(values.get(ALLOW_NONE, "")).lower() not in YES:
-        warnings = [
-            f"{name} is empty, so a new cluster has no authentication; {ALLOW_NONE}=no refuses such a start"
-            for name in (PASSWORD, PASSWORD_FILE, ALLOW_NONE)
-            if name in empty
-        ]
-    for variable, value in missing_defaults(arguments, environment).items():
-        if variable in empty:
-            warnings.append(f"{variable} is empty, so the image's default is used: {value}")
+    for name in environment.pop(DOTENV, "").split():
+        value = environment.pop(f"{DOTENV}_{name}", None)
+        if value is None:
+            if name not in environment:
+                warnings.append(f"{name} in .env has no effect; set it in docker-compose.override.yml")
+        elif not password:
+            environment[name] = value
+        elif name != ALLOW_NONE and (name, value) != (PASSWORD, password):
+            warnings.append(f"{name} in .env is not used, because the service sets a root password itself")
     return warnings
 
 
-def take_root_password(environment: MutableMapping[str, str]) -> str:
-    """Return the root password or "", and remove the image's own variables from the environment.
+def choose_volume(arguments: Sequence[str], environment: MutableMapping[str, str]) -> list[str]:
+    """Set the data directory of a member that has none, and return warnings. Raises NeedsImport."""
+    variable = variable_of("data-dir")
+    is_proxy = bool(arguments) and arguments[0] in cli.SUBCOMMANDS
+    if (
+        is_proxy
+        or NEED_NO_DATA & flag_names(arguments)
+        or variable not in missing_defaults(arguments, environment)
+    ):
+        return []
+    directory, warnings = container_volume.default_data_directory()
+    environment[variable] = str(directory)
+    return warnings
 
-    The password must not stay in the environment, and etcdpy would warn about unknown variables.
 
-    Raises:
-        BadVariable: the password cannot be read, or is required and missing.
-    """
-    for name in (PASSWORD, PASSWORD_FILE, ALLOW_NONE):
-        if BOM + name in environment:  # ignoring such a variable would start a cluster without authentication
-            environment.setdefault(name, environment.pop(BOM + name))
-    password = environment.pop(PASSWORD, "").removesuffix("\r").removeprefix(BOM)
-    file = unwrap(environment.pop(PASSWORD_FILE, ""))
-    allow_none = unwrap(environment.pop(ALLOW_NONE, "")).lower()
-    if unwrap(environment.pop(DEBUG, "")).lower() in YES:
-        environment.setdefault(LOG_LEVEL, "debug")
-    if file:
-        if password:
-            raise BadVariable(f"{PASSWORD} and {PASSWORD_FILE} are both set; set only one of them")
-        try:
-            password = read_password_file(file)
-        except ValueError as error:
-            raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
-    if any("\ud800" <= letter <= "\udfff" for letter in password):
-        raise BadVariable(f"{PASSWORD} is not UTF-8; save the environment file in that encoding")
-    if allow_none not in YES | NO | {""}:
-        raise BadVariable(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no")
-    if allow_none in NO and not password:
-        raise BadVariable(f"{ALLOW_NONE} does not allow starting without authentication: set {PASSWORD}")
-    return password
+def flag_names(arguments: Sequence[str]) -> set[str]:
+    return {argument.lstrip("-").partition("=")[0] for argument in arguments if argument.startswith("-")}
 
 
 def set_defaults(arguments: Sequence[str], environment: MutableMapping[str, str]) -> None:
@@ -126,7 +121,7 @@ def set_defaults(arguments: Sequence[str], environment: MutableMapping[str, str]
 
 def missing_defaults(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
     """Return the defaults that no flag or variable overrides, by variable name."""
-    flags = {argument.lstrip("-").partition("=")[0] for argument in arguments}
+    flags = flag_names(arguments)
     if "config-file" in flags or environment.get("ETCD_CONFIG_FILE"):
         return {}  # with a config file, the server would ignore the variables and warn
     defaults = {variable_of(name): value for name, value in DEFAULTS.items() if name not in flags}

@@ -9,6 +9,8 @@ then rejects invalid combinations. Code in the member reads settings as attribut
     sources         the command line and the environment, and which source wins
     file            the config file; `yaml_text` parses YAML as Go does
     validation      errors and warnings for combinations of settings
+    ineffective     warnings for flags that have no effect
+    image_variables the root password, and other variables that have no flag
     feature_gates   `--feature-gates`
     shared_flags    the table of the flags that should be equal on all members
     removed_flags   flags that etcd has removed and etcdpy still accepts

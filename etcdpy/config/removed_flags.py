@@ -3,7 +3,7 @@
 etcd 3.7 rejects removed flags. etcdpy accepts them as etcd 3.6 does, so that a member can be upgraded before
 its flags are changed. A removed flag sets its replacement (a flag or a feature gate) and causes a warning. If
 both are given, the removed flag wins. For feature gates and `warning-unary-request-duration`, giving both is
-an error. Flags that etcd already ignored are ignored without a warning.
+an error. Flags that etcd already ignored only cause a warning.
 """
 
 from __future__ import annotations
@@ -105,6 +105,7 @@ def replace_removed(values: Mapping[str, Any]) -> tuple[dict[str, Any], list[str
         removal_warning(name, DISCOVERY_REPLACEMENT) for name in V2_DISCOVERY_FLAGS if values.get(name)
     ]
     warnings += [text for name, text in DEPRECATED.items() if name in values]
+    warnings += [f"--{name} has no effect: it is obsolete" for name in values if name in IGNORED]
     if values.get(UNARY) and values.get(PREFIX + UNARY):
         raise ConflictingFlags(f"both --{PREFIX}{UNARY} and --{UNARY} flags are set. Use only --{UNARY}")
     for old in sorted(values):

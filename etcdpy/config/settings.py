@@ -83,11 +83,15 @@ class Config(
         explicit: the names of the flags that were set, from any source.
         empty_variables: the flags whose environment variables are set but empty, and therefore ignored.
         declined: the backup flags that were set to `none`. Their attributes are empty.
+        initial_root_password: enables authentication if this member creates a new cluster.
+        root_password_error: why a required root password is missing. The member then creates no cluster.
     """
 
     explicit: frozenset[str] = frozenset()
     empty_variables: frozenset[str] = field(default=frozenset(), compare=False)
     declined: frozenset[str] = frozenset()
+    initial_root_password: str = field(default="", repr=False)
+    root_password_error: str = ""
 
     def __post_init__(self) -> None:
         if self.backup_url == NONE:
@@ -150,6 +154,11 @@ class Config(
     def client_urls(self) -> tuple[Url, ...]:
         """The advertised client URLs, followed by the client URLs that the member listens on."""
         return (*self.advertise_client_urls, *self.listen_client_urls)
+
+    @property
+    def has_peer_tls(self) -> bool:
+        """Whether connections between members may use TLS."""
+        return any((self.peer_cert_file, self.peer_auto_tls, self.peer_trusted_ca_file, self.discovery_srv))
 
     @property
     def has_console(self) -> bool:

@@ -21,7 +21,7 @@ from etcdpy.config.flags import (
     variable_of,
 )
 from etcdpy.config.hints import closest, text_hint
-from etcdpy.config.settings import Config
+from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
 from etcdpy.foundation.text_input import BOM, unwrap
@@ -104,14 +104,20 @@ def load(
         )
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     if path:
-        ignored = [f"--{name}" for name in values if name in FLAGS]
-        ignored += [flag.variable for flag in FLAGS.values() if environment.get(flag.variable)]
+        ignored = [f"--{name}" for name in values if name != CONFIG_FILE]
+        variables = (variable_of(name) for name in all_names() if name not in COMMAND_FLAGS)
+        ignored += filter(environment.get, variables)
         values = from_file(path, ignored, messages)
     else:
         values = {**values, **from_environment(values.keys(), environment, messages)}
         values.pop(CONFIG_FILE, None)
     explicit = frozenset(values)
     values, warnings = removed_flags.replace_removed(values)
+    warnings += [
+        f"--{name} has no effect below {PEER_TIMEOUT_MIN_S:g}s"
+        for name in ("raft-read-timeout", "raft-write-timeout")
+        if 0 < values.get(name, 0) < PEER_TIMEOUT_MIN_S
+    ]
     messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)
     if any(values.get(name) for name in DISCOVERY_FLAGS):
         # Discovery disables the default initial cluster, even if a config file spells out the default value.

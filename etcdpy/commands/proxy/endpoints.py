@@ -74,6 +74,10 @@ async def find_endpoints(
         log.info("discovered cluster from SRV", srv_server=domain, endpoints=_urls(found))
         if not options.is_set("insecure-discovery"):
             found = await _select_verified(found, domain, ca_file, log)
+    elif options.text("discovery-srv-name"):
+        log.warn("--discovery-srv-name has no effect without --discovery-srv")
+    if found and "endpoints" in options.given:
+        log.warn("--endpoints has no effect together with --discovery-srv")
     return found or [Endpoint(url) for url in options.texts("endpoints")]
 
 

@@ -17,6 +17,7 @@ from etcdpy.commands.proxy.grpc.members import ProxyRegistration
 from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.server import Proxy, ProxySettings
 from etcdpy.config import process, validation
+from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import error_text, open_logger
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
@@ -113,6 +114,8 @@ def start(arguments: Sequence[str], options: Options) -> None:
         port = read_port(options)
     except (ConfigError, BadUrl) as error:
         raise CommandError(str(error)) from error
+    for warning in find_ineffective(port):
+        log.warn(warning.replace("--cipher-suites", "--listen-cipher-suites"))
     process.raise_descriptor_limit()
     process.end_by(process.run(serve(options, port, log)))
 

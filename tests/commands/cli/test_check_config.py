@@ -47,6 +47,7 @@ def test_valid_settings_create_nothing(check):
         f"--advertise-client-urls={url}",
         "--auto-tls",
         "--peer-auto-tls",
+        "--listen-peer-urls=https://localhost:2380",
     ]
     assert check(*flags) == (0, [])
 
@@ -69,7 +70,8 @@ def test_valid_settings_create_nothing(check):
     ],
 )
 def test_each_mistake_gets_one_error(check, flag, error):
-    code, (line,) = check("--name=a", "--data-dir=d", flag)
+    code, lines = check("--name=a", "--data-dir=d", flag)
+    (line,) = (line for line in lines if "has no effect without" not in line)
     assert code == 1
     assert line.startswith("error: ")
     assert error in line
@@ -94,7 +96,7 @@ def test_certificates_are_read_and_all_errors_reported(check, tmp_path):
 
 def test_certificates_that_others_would_refuse_are_reported(check, tmp_path):
     authority, url = Authority(tmp_path), "https://127.0.0.1:2380"
-    flags = ["--name=a", "--data-dir=d", f"--initial-advertise-peer-urls={url}"]
+    flags = ["--name=a", "--data-dir=d", f"--initial-advertise-peer-urls={url}", f"--listen-peer-urls={url}"]
     good = authority.peer_flags(authority.member())
     assert check(*flags, *good) == (0, [])
     code, (line,) = check(*flags, *authority.peer_flags(authority.member("other", ["a.example"])))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 import subprocess
 import sys
 from typing import TYPE_CHECKING
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands import container
+from etcdpy.commands import container, container_volume
 from etcdpy.config.logs.logger import Logger, open_logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import AuthInfo
@@ -38,9 +39,6 @@ MODULE = (sys.executable, "-m", "etcdpy.commands.container")
         ({"ALLOW_NONE_AUTHENTICATION": "yes"}, "", {}),
         ({"ALLOW_NONE_AUTHENTICATION": "YES", "ETCD_ROOT_PASSWORD": "x"}, "x", {}),
         ({"ALLOW_NONE_AUTHENTICATION": "no", "ETCD_ROOT_PASSWORD": "x"}, "x", {}),
-        ({"BITNAMI_DEBUG": "true"}, "", {"ETCD_LOG_LEVEL": "debug"}),
-        ({"BITNAMI_DEBUG": "true", "ETCD_LOG_LEVEL": "warn"}, "", {"ETCD_LOG_LEVEL": "warn"}),
-        ({"BITNAMI_DEBUG": "false"}, "", {}),
     ],
 )
 def test_variables_of_other_images_are_converted(
@@ -125,8 +123,9 @@ def test_invalid_variables_are_refused(environment: dict[str, str], text: str) -
 
 
 @pytest.mark.cluster
-def test_root_password_enables_auth(tmp_path: Path) -> None:
-    command = ("env", "ETCD_ROOT_PASSWORD=secret", *MODULE, "etcd")
+@pytest.mark.parametrize("program", [(*MODULE, "etcd"), (sys.executable, "-m", "etcdpy")])
+def test_root_password_enables_auth(tmp_path: Path, program: tuple[str, ...]) -> None:
+    command = ("env", "ETCD_ROOT_PASSWORD=secret", *program)
     server = Server(Kind("container", command), tmp_path, ["--bcrypt-cost=4"])
     with server:
         for _ in range(2):
@@ -140,6 +139,57 @@ def test_root_password_enables_auth(tmp_path: Path) -> None:
                 assert token.token
             server.restart()
     assert "secret" not in server.log_path.read_text()
+
+
+def test_dotenv_yields_to_the_service_and_warns_of_what_is_unused() -> None:
+    given = {
+        "ETCDPY_DOTENV": " ETCD_ROOT_PASSWORD  ETCD_BACKUP_URL ETCD_WAL_DIR",
+        "ETCDPY_DOTENV_ETCD_ROOT_PASSWORD": "secret",
+        "ETCD_WAL_DIR": "/wal",
+    }
+    for own, warned in (("", []), ("secret", []), ("other", ["ETCD_ROOT_PASSWORD"])):
+        environment = dict(given)
+        warnings = container.take_dotenv(environment, own)
+        assert [warning.split()[0] for warning in warnings] == [*warned, "ETCD_BACKUP_URL"]
+        assert environment.get("ETCD_ROOT_PASSWORD") == (None if own else "secret")
+
+
+@pytest.fixture
+def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a container's root, with a volume at `bitnami/etcd`."""
+    (tmp_path / "bitnami/etcd").mkdir(parents=True)
+    (tmp_path / "mounts").write_text(f"/dev/vda {tmp_path}/bitnami/etcd ext4 rw 0 0\n")
+    for name, path in (("OWN", "own"), ("BITNAMI", "bitnami/etcd"), ("MOUNTS", "mounts")):
+        monkeypatch.setattr(container_volume, name, tmp_path / path)
+    return tmp_path
+
+
+@pytest.mark.parametrize("obstacle", ["member", "etcdpyutl.tmp", "member.restored", "no mount"])
+def test_bitnami_volume_is_used_only_without_other_data(volumes: Path, obstacle: str) -> None:
+    environment: dict[str, str] = {}
+    assert container.choose_volume([], environment) == []
+    assert environment.pop("ETCD_DATA_DIR") == f"{volumes}/bitnami/etcd/data"
+    if obstacle == "no mount":
+        (volumes / "mounts").write_text("")
+    else:
+        (volumes / "own" / obstacle).mkdir(parents=True)
+    (warning,) = container.choose_volume([], environment)
+    assert "/bitnami/etcd/data" in warning
+    assert environment == {"ETCD_DATA_DIR": f"{volumes}/own"}
+
+
+def test_etcd_data_in_bitnami_volume_needs_an_import(
+    volumes: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = volumes / "bitnami/etcd/data"
+    (data / "member/snap").mkdir(parents=True)
+    (data / "member/snap/db").write_bytes(struct.pack("<QH6xIII4068x", 0, 4, 0xED0CDAED, 2, 4096))
+    monkeypatch.setattr(container.cli, "main", lambda *_, **__: 0)
+    for arguments in (["--data-dir", "/data"], ["--config-file=a"], ["--version"], ["etcd", "gateway"], []):
+        monkeypatch.setattr(container.os, "environ", {})
+        assert container.main(arguments) == (0 if arguments else 1)
+    monkeypatch.undo()
+    assert f"etcdpyutl import --from={data} --data-dir={data.parent}/etcdpy\n" in capsys.readouterr().err
 
 
 def test_other_commands_are_executed() -> None:
