@@ -12,6 +12,7 @@
 # deploy/compose/secure.yml starts a new cluster with TLS and authentication (docs/operate/cluster.md).
 #
 # In `.env`, ETCD_ENABLE_CONSOLE=true turns on the web console, and ETCDPY_PURE=1 builds the image without compiling.
+# ETCD_ROOT_PASSWORD gives a new cluster authentication. deploy/compose/settings.env lists the other settings.
 #
 # Without Docker the same cluster is `python -m etcdpy.testing.cluster`.
 
@@ -23,6 +24,7 @@ x-member: &member
   logging:
     driver: json-file
     options: {max-size: 20m, max-file: "5"}
+  env_file: [deploy/compose/settings.env]
   environment: &environment
     ETCD_ENABLE_CONSOLE:
     ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
@@ -32,6 +34,23 @@ x-member: &member
     # With authentication, a member needs the password of root to replace itself. Put it into `.env`.
     ETCD_JOIN_PASSWORD:
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+    # Under these names, they apply only to a new cluster, so a forgotten line in `.env` locks nobody out.
+    ETCDPY_DOTENV_ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
+    ETCDPY_DOTENV_ETCD_ROOT_PASSWORD_FILE: ${ETCD_ROOT_PASSWORD_FILE:-}
+    ETCDPY_DOTENV_ALLOW_NONE_AUTHENTICATION: ${ALLOW_NONE_AUTHENTICATION:-}
+    # The names that are set. Those after the first three are not passed on, and a member warns about them.
+    ETCDPY_DOTENV: >-
+      ${ETCD_ROOT_PASSWORD+ETCD_ROOT_PASSWORD}
+      ${ETCD_ROOT_PASSWORD_FILE+ETCD_ROOT_PASSWORD_FILE}
+      ${ALLOW_NONE_AUTHENTICATION+ALLOW_NONE_AUTHENTICATION}
+      ${ETCD_BACKUP_URL+ETCD_BACKUP_URL}
+      ${ETCD_CONFIG_FILE+ETCD_CONFIG_FILE}
+      ${ETCD_DATA_DIR+ETCD_DATA_DIR}
+      ${ETCD_WAL_DIR+ETCD_WAL_DIR}
+      ${ETCD_CERT_FILE+ETCD_CERT_FILE}
+      ${ETCD_AUTO_TLS+ETCD_AUTO_TLS}
+      ${ETCD_CLIENT_CERT_AUTH+ETCD_CLIENT_CERT_AUTH}
+      ${ETCD_FORCE_NEW_CLUSTER+ETCD_FORCE_NEW_CLUSTER}
 
 services:
   m1:

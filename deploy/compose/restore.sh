@@ -60,7 +60,8 @@ print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd --env "CH
         set -- backup restore "${ETCD_BACKUP_URL:?is not in backup.env}" "$@"
     fi
     etcdpyutl "$@" --name=m1 --initial-cluster="m1=$peer" --initial-advertise-peer-urls="$peer" --data-dir=member.trial
-    if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}" ]; then
+    from_dotenv=${ETCDPY_DOTENV_ETCD_ROOT_PASSWORD_FILE:-}${ETCDPY_DOTENV_ETCD_ROOT_PASSWORD:-}
+    if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}$from_dotenv" ]; then
         /opt/etcdpy/bin/python -m etcdpy.commands.container_login_check member.trial/member/snap/db
     fi
     mv member.trial/member member.restored' restore "$@" || fail "the trial restore failed, and nothing was deleted"

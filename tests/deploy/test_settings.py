@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.config.flags import FLAGS
+from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
 from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod
@@ -27,6 +29,7 @@ def valid_config(arguments: Sequence[str], variables: Mapping[str, str]) -> Conf
     config = load(arguments, variables, messages)
     check(config)
     assert [one.fields for one in messages if "unrecognized" in one.message] == []
+    assert find_ineffective(config) == []
     return config
 
 
@@ -47,6 +50,18 @@ def test_stateful_set_has_valid_variables() -> None:
 def test_systemd_unit_has_valid_variables() -> None:
     variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.+)$", UNIT.read_text()))
     assert str(valid_config([], variables).data_dir) == "%S/etcdpy"
+
+
+def test_systemd_unit_allows_the_paths_of_the_manual() -> None:
+    lines = UNIT.read_text().splitlines()
+    assert "ProtectSystem=strict" not in lines  # it makes every other disk read-only
+    assert "LogsDirectory=etcdpy" in lines
+
+
+def test_upgrade_page_lists_what_compose_passes_on() -> None:
+    names = set(re.findall(r"(?m)^ETCD_.*", (DEPLOY / "compose/settings.env").read_text()))
+    assert names <= {flag.variable for flag in FLAGS.values()}
+    assert names <= set(re.findall(r"ETCD_\w+", (DEPLOY.parent / "docs/operate/upgrade.md").read_text()))
 
 
 @pytest.mark.external

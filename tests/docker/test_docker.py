@@ -105,9 +105,11 @@ def test_cluster_is_built_and_survives_the_loss_of_each_member(project: Clone) -
 
     assert "has a plain cluster" in project.attempt(START_SECURE).stderr
 
+    project.run("echo ETCD_ROOT_PASSWORD=forgotten >>.env")
     project.run(f"docker compose down; echo ETCD_ENABLE_CONSOLE=true >>.env; {START}")
     project.check_members(keys=3)
     assert project.run(f"{HTTP_STATUS} {URL}/console/") == "200"
+    assert "the existing cluster has no authentication" in project.run("docker compose logs m1")
 
 
 def test_secure_cluster_admits_only_its_clients_and_peers(project: Clone) -> None:
@@ -149,12 +151,22 @@ def test_secure_cluster_admits_only_its_clients_and_peers(project: Clone) -> Non
 
 def start_secure(project: Clone) -> None:
     project.run(f"echo ETCDPY_PUBLISH_IP=127.0.0.1 >>.env; {START_SECURE}")
-    project.login = "\n".join(line for line in USE_SECURE.splitlines() if line.startswith("export "))
+    project.login = USE_SECURE.partition(" &&\netcdpyctl")[0]
 
 
 def findings(project: Clone) -> set[str]:
     done = project.attempt(f"{project.login}\n{ETCDPYCTL} doctor -w json")
     return {finding["code"] for finding in json.loads(done.stdout)["findings"]}
+
+
+def test_dotenv_reaches_the_members_and_erases_no_backup_setting(project: Clone) -> None:
+    project.run("cp deploy/compose/backup.yml docker-compose.override.yml")
+    project.run("echo ETCD_BACKUP_RETENTION=30d >backup.env; echo ETCD_AUTO_COMPACTION_RETENTION=1 >.env")
+    for service in json.loads(project.run("docker compose config --format=json"))["services"].values():
+        variables = service["environment"]
+        assert variables["ETCD_AUTO_COMPACTION_RETENTION"] == "1"
+        assert variables["ETCD_BACKUP_RETENTION"] == "30d"
+        assert variables.get("ETCD_BACKUP_RECIPIENT") is None
 
 
 def test_ports_are_public_only_with_a_warning(project: Clone) -> None:
