@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from etcdpy.config.image_variables import ALLOW_NONE, DEBUG
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.semaphores import remove_semaphores
@@ -319,11 +320,11 @@ def _reports_leadership(member: ClusterMember) -> bool:
 
 
 def _environment() -> dict[str, str]:
-    """Return our environment without the `ETCD_*` variables and systemd's `NOTIFY_SOCKET`."""
+    """Return our environment without the settings of a member and systemd's `NOTIFY_SOCKET`."""
     return {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith("ETCD_") and name != "NOTIFY_SOCKET"
+        if not name.startswith("ETCD_") and name not in (ALLOW_NONE, DEBUG, "NOTIFY_SOCKET")
     }
 
 
@@ -356,6 +357,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _watch_members(cluster: Cluster) -> int:
     """Wait until a signal arrives or a member exits unexpectedly, and return the exit code."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:  # the members would outlive a closed terminal
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
         while True:
             time.sleep(LOOK_SECONDS)
