@@ -37,7 +37,7 @@ class Client(asyncio.Protocol):
 
 
 class ResumingContext(ssl.SSLContext):
-    """Resumes one TLS 1.2 session. Full handshakes would take minutes of CPU time."""
+    """Resumes the latest TLS 1.2 session. Full handshakes would take minutes of CPU time."""
 
     session: ssl.SSLSession | None = None
 
@@ -79,7 +79,7 @@ async def _connect(port: int, count: int, data: bytes, is_secure: bool) -> int:
                     transport, client = await loop.create_connection(
                         Client, "127.0.0.1", port, family=socket.AF_INET, ssl=tls if is_secure else None
                     )
-                if is_secure and tls.session is None:
+                if is_secure:  # the member forgets a session when it aborts a connection
                     tls.session = transport.get_extra_info("ssl_object").session
                 _clients.append(client)
                 transport.write(data)

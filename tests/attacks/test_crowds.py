@@ -137,6 +137,7 @@ def test_10000_watchers(member: AttackedServer, metrics_port: int, target: str, 
         data, expected = POST + b"Content-Length: %d\r\n\r\n%b" % (len(body), body), b64encode(event)
     port = member.tls_port if target == "tls" else member.server.client_port
     with crowd(port, 10_000, data, is_secure=target == "tls") as count_open:
+        eventually(lambda: metric(metrics_port, "connections") == 10_000, 120)
         with Client(member.server.endpoint) as client:
             client.put(b"w", event)
         eventually(lambda: count_open(expected) == 10_000, 120)
