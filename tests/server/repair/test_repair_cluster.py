@@ -353,7 +353,7 @@ def test_a_repair_adopts_the_configuration_changes_since_the_halt() -> None:
 @pytest.mark.parametrize("is_repair", [True, False])
 def test_a_received_database_drops_the_simple_tokens(is_repair: bool) -> None:
     """The member skips the entries that the new database contains, and they may have changed a password."""
-    cluster = Cluster() if is_repair else Cluster(snapshot_count=2, snapshot_catchup_entries=1)
+    cluster = Cluster() if is_repair else Cluster(snapshot_count=2, snapshot_catchup_entries=1, max_wals=1)
     leader, follower, _ = cluster.roles
     cluster.propose(
         leader, "auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword=HASHED_PASSWORD)
@@ -384,9 +384,8 @@ def test_a_received_database_drops_the_simple_tokens(is_repair: bool) -> None:
             lambda _: None,
             root,
         )
-        for _ in range(10):
+        for _ in range(200):  # until the leader's log no longer has the change
             cluster.propose(leader, "alarm", pb.AlarmRequest())
-            cluster.pass_time(0.2)
         cluster.reconnect()
         cluster.run_until(lambda: follower.member.state is not state)
     with pytest.raises(InvalidAuthToken):
