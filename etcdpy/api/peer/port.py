@@ -136,9 +136,6 @@ async def bind_peer_url(url: Url, http: HttpServer, config: Config, tls: PeerTls
     if url.is_secure:
         assert tls is not None, f"{url} without TLS files was not refused"
         factory = tls.accepting(http, HANDSHAKE_TIMEOUT_S)
-    if url.is_unix:
-        loop = asyncio.get_running_loop()
-        return await loop.create_unix_server(factory, url.address, start_serving=False, backlog=BACKLOG)
     return await bind_url(factory, url, config, backlog=BACKLOG)
 
 

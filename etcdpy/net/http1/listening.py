@@ -28,7 +28,11 @@ KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15
 async def bind_url(
     factory: Callable[[], asyncio.Protocol], url: Url, config: Config, **options: Any
 ) -> asyncio.Server:
-    """Bind the TCP address of one of the listen URLs in `config`, without accepting connections yet."""
+    """Bind one of the listen URLs in `config`, without accepting connections yet."""
+    if url.is_unix:
+        with naming_address(f"unix {url.address}"):
+            loop = asyncio.get_running_loop()
+            return await loop.create_unix_server(factory, url.address, start_serving=False, **options)
     listened = (
         *config.listen_client_urls,
         *config.listen_client_http_urls,

@@ -6,7 +6,9 @@ import socket
 import pytest
 import uvloop
 
-from etcdpy.net.http1.listening import bind, close_listeners, is_local, start_listeners
+from etcdpy.config.settings import Config
+from etcdpy.net.http1.listening import bind, bind_url, close_listeners, is_local, start_listeners
+from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 
 HAS_IPV6 = is_local(socket.AF_INET6, ("::1", 0))
@@ -59,3 +61,9 @@ def test_a_name_does_without_a_second_address_that_is_taken():
     (port,) = free_ports(1)
     with socket.create_server(("::1", port), family=socket.AF_INET6):
         assert listen(["localhost"], port, ["::1", "127.0.0.1"]) == ["127.0.0.1"]
+
+
+def test_the_error_names_the_path_of_a_socket(tmp_path):
+    binding = bind_url(asyncio.Protocol, Url.parse("unix:///missing/etcd.sock"), Config.for_test(tmp_path))
+    with pytest.raises(OSError, match=r"listen unix /missing/etcd\.sock: bind: no such file"):
+        asyncio.run(binding)

@@ -181,9 +181,7 @@ class Listeners:
     async def _bind(self, url: Url, factory: Factory) -> str:
         if url.is_unix:
             _remove(url.address)  # a socket file that a killed process has left behind
-            server = await self._loop.create_unix_server(
-                factory, url.address, start_serving=False, backlog=BACKLOG
-            )
+            server = await bind_url(factory, url, self._config, backlog=BACKLOG)
             self._paths.append(url.address)
             self._servers.append(server)
             return str(url)
