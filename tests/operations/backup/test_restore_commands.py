@@ -268,7 +268,8 @@ def test_members_of_different_moments_have_different_cluster_ids(recording, poin
 
 
 def test_nothing_is_written_over_existing_data(url):
-    Path("data/member").mkdir(parents=True)
+    Path("data/member/snap").mkdir(parents=True)
+    Path("data/member/snap/db").touch()
     Path("file").write_text("mine")
     Path("link").symlink_to("nowhere")
     Path("etcdpy-replay-20260131/member").mkdir(parents=True)  # named like a temporary directory
