@@ -9,8 +9,8 @@ from pathlib import Path
 OWN = Path("/var/lib/etcd")
 BITNAMI = Path("/bitnami/etcd")
 MOUNTS = Path("/proc/self/mounts")
-# What an interrupted `deploy/compose/restore.sh` leaves in a volume.
-RESTORE_NAMES = ("member.trial", "member.restored", "member.before")
+# How the names begin of a member, and of what an unfinished restore by the manual or by `restore.sh` leaves.
+DATA_PREFIXES = ("member", "restored", "salvaged")
 
 
 class NeedsImport(Exception):
@@ -19,16 +19,16 @@ class NeedsImport(Exception):
 
 def default_data_directory() -> tuple[Path, list[str]]:
     """Return the directory, and a warning if Bitnami's is present but not used. Raises NeedsImport."""
-    if not os.path.isdir(BITNAMI):
+    if not os.path.isdir(BITNAMI.parent):
         return OWN, []
-    from etcdpy.server.startup.bootstrap import STAGING_NAME  # slow to import
-
     data = BITNAMI / "data"
     is_all_mounted = _is_mounted(BITNAMI) or _is_mounted(BITNAMI.parent)
     if not is_all_mounted and not _is_mounted(data):
         reason = f"{BITNAMI} is not mounted"
-    elif any(os.path.lexists(OWN / name) for name in ("member", STAGING_NAME, *RESTORE_NAMES)):
-        reason = f"{OWN} has a member or an unfinished restore"
+    elif not os.path.isdir(BITNAMI):
+        reason = f"{BITNAMI} does not exist or cannot be read"
+    elif obstacle := _reason_to_keep_own():
+        reason = obstacle
     elif _has_etcd_database(data):
         target = (BITNAMI if is_all_mounted else data) / "etcdpy"
         raise NeedsImport(
@@ -39,6 +39,19 @@ def default_data_directory() -> tuple[Path, list[str]]:
     else:
         return data, []
     return OWN, [f"the data is in {OWN} and not in {data}, because {reason}; set ETCD_DATA_DIR to choose"]
+
+
+def _reason_to_keep_own() -> str:
+    """Return why the image's own volume may have data, or "" if it has none."""
+    from etcdpy.server.startup.bootstrap import STAGING_NAME  # slow to import
+
+    try:
+        has_data = any(one.name.startswith((STAGING_NAME, *DATA_PREFIXES)) for one in OWN.iterdir())
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        return f"{OWN} cannot be read ({error.strerror})"
+    return f"{OWN} has a member or an unfinished restore" if has_data else ""
 
 
 def _is_mounted(directory: Path) -> bool:

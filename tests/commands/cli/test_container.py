@@ -164,7 +164,18 @@ def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-@pytest.mark.parametrize("obstacle", ["member", "etcdpyutl.tmp", "member.restored", "no mount"])
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        "member",
+        "etcdpyutl.tmp",
+        "member.restored",
+        "member.before-1",
+        "restored/member",
+        "salvaged",
+        "no mount",
+    ],
+)
 def test_bitnami_volume_is_used_only_without_other_data(volumes: Path, obstacle: str) -> None:
     environment: dict[str, str] = {}
     assert container.choose_volume([], environment) == []
@@ -176,6 +187,21 @@ def test_bitnami_volume_is_used_only_without_other_data(volumes: Path, obstacle:
     (warning,) = container.choose_volume([], environment)
     assert "/bitnami/etcd/data" in warning
     assert environment == {"ETCD_DATA_DIR": f"{volumes}/own"}
+
+
+def test_unreadable_volume_is_not_taken_for_empty(volumes: Path) -> None:
+    (volumes / "own").symlink_to("own")  # unlike a mode, this also stops root
+    directory, (warning,) = container_volume.default_data_directory()
+    assert directory == volumes / "own"
+    assert "cannot be read" in warning
+
+
+def test_empty_volume_above_the_bitnami_directory_causes_a_warning(volumes: Path) -> None:
+    (volumes / "bitnami/etcd").rmdir()
+    (volumes / "mounts").write_text(f"/dev/vda {volumes}/bitnami ext4 rw 0 0\n")
+    directory, (warning,) = container_volume.default_data_directory()
+    assert directory == volumes / "own"
+    assert "does not exist" in warning
 
 
 def test_etcd_data_in_bitnami_volume_needs_an_import(
