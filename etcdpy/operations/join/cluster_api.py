@@ -32,6 +32,7 @@ LIST_TIMEOUT_S = 3.0
 CHANGE_TIMEOUT_S = 5.0
 ROOT = "root"
 TEXT_USER_NOT_FOUND = "etcdserver: user name not found"
+TEXT_NO_PASSWORD = "auth: authentication failed, password was given for no password user"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +53,8 @@ class ClusterApi:
     """A client for the Cluster service. The constructor raises ConfigError for an invalid URL or file.
 
     Args:
-        root_password: used if the settings contain no password.
-        log: receives warnings about certificates.
+        root_password: used if the settings contain no password. If it is refused, the certificate is used.
+        log: receives warnings about credentials.
 
     Attributes:
         join_urls: the URLs of `--join` and `--join-optional-urls`.
@@ -71,6 +72,9 @@ class ClusterApi:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
         self._user, self._password = config.join_user or ROOT, password
         self._tls = _tls(config, log) if any(url.is_secure for url in self.join_urls) else None
+        has_login = config.join_user or config.join_password or config.join_password_file
+        self._may_use_certificate = bool(self._tls and self._tls.cert and not has_login)
+        self._log = log
         self._anonymous = AsyncClient(self.join_urls, tls=self._tls)
         self._logged_in: dict[str, AsyncClient] = {}
         self._connected: set[str] = set()
@@ -101,6 +105,12 @@ class ClusterApi:
         if flaw := find_flaw(url):
             return Listing(url, error=OSError(flaw), is_answered=False)
         listing = await self._list_with(self._client_at(url), url)
+        if self._may_use_certificate and _is_login_refused(listing.error):
+            # The variable is meant for the first start, so the password may have changed since.
+            if self._password and self._log is not None:
+                self._log.warn("the cluster refuses the root password; --join uses its certificate instead")
+            self._password = ""
+            return await self._list_with(self._client_at(url), url)
         if listing.is_answered or not self._password or isinstance(listing.error, OSError):
             return listing
         # A login needs a quorum, so a member that is cut off responds only to anonymous requests.
@@ -169,6 +179,10 @@ class ClusterApi:
     async def close(self) -> None:
         for client in (self._anonymous, *self._logged_in.values()):
             await client.close()
+
+
+def _is_login_refused(error: Exception | None) -> bool:
+    return isinstance(error, AuthFailed) or (isinstance(error, EtcdError) and error.text == TEXT_NO_PASSWORD)
 
 
 def is_denial(error: Exception | None) -> bool:

@@ -12,8 +12,10 @@ from etcdpy import embed
 from etcdpy.commands import cli
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.cluster import Url
 from tests.commands.cli.test_container import propose
 from tests.support.inprocess import configurations, run
+from tests.support.pki import Authority
 
 OPEN = "a root password is set, but the existing cluster has no authentication"
 HTTPS = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1"
@@ -125,5 +127,44 @@ def test_late_founder_locks_nobody_out(tmp_path):
         finally:
             for server in servers:
                 await server.stop()
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("no_password", [False, True])
+def test_outdated_password_does_not_stop_a_join_with_a_certificate(tmp_path, no_password):
+    authority = Authority(tmp_path / "pki")
+    identity = authority.member("root")
+    tls = {
+        "cert_file": str(identity.cert),
+        "key_file": str(identity.key),
+        "trusted_ca_file": str(authority.ca),
+    }
+    https = (Url("https://127.0.0.1:0"),)
+
+    async def scenario():
+        first, second = (
+            replace(
+                config,
+                listen_client_urls=https,
+                advertise_client_urls=https,
+                initial_cluster=f"{config.name}={config.listen_peer_urls[0]}",
+            )
+            for config in configurations(tmp_path, 2, bcrypt_cost=4, client_cert_auth=True, **tls)
+        )
+        server = await embed.start(first, Logger.silent())
+        try:
+            root = pb.AuthUserAddRequest(name="root", password="secret", options={"no_password": no_password})
+            await propose(server, "auth_user_add", root)
+            await propose(
+                server, "auth_user_grant_role", pb.AuthUserGrantRoleRequest(user="root", role="root")
+            )
+            await propose(server, "auth_enable", pb.AuthEnableRequest())
+            urls = tuple(map(Url, server.client_urls))
+            needs_login, warnings = await start_once(second, join=urls, initial_root_password="outdated")
+            assert needs_login
+            assert "refuses the root password" in warnings
+        finally:
+            await server.stop()
 
     run(scenario())
