@@ -11,6 +11,7 @@ import ipaddress
 import time
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.foundation.memory import memory_bytes
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http1.name_lookups import find_addresses, find_names
 from etcdpy.net.tls.certificates import BadCertificate
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
 # Rate limit for logging failed handshakes, because any client can cause them.
 FAILURES_LOGGED_PER_S = 10
 REJECTED = "rejected connection on peer endpoint"
+# An unfinished handshake takes up to this much memory. All of them may take an eighth of the member's.
+HANDSHAKE_BYTES = 512 * 1024
+HANDSHAKES_MIN = 64
 
 
 class Resolver:
@@ -116,10 +120,19 @@ class PeerTls:
         asyncio's own `ssl` argument is not used because it hides the address of a rejected client.
         """
 
+        running: dict[asyncio.Task[None], None] = {}  # the oldest is first
+        running_max = max(memory_bytes() // 8 // HANDSHAKE_BYTES, HANDSHAKES_MIN)
+
         def take(accepted: socket.socket, address: str) -> None:
             task = asyncio.create_task(self._handshake(factory, accepted, address, timeout_s))
             self._handshakes.add(task)
             task.add_done_callback(self._handshakes.discard)
+            running[task] = None
+            task.add_done_callback(lambda ended: running.pop(ended, None))
+            if len(running) > running_max:
+                oldest = next(iter(running))
+                del running[oldest]
+                task.get_loop().call_soon(oldest.cancel)  # let it start, or its socket would leak
 
         return lambda: _Acceptor(take)
 

@@ -96,7 +96,7 @@ def create_tls(
 
 
 @asynccontextmanager
-async def serving(tls: PeerTls) -> AsyncIterator[int]:
+async def serving(tls: PeerTls, timeout_s: float = 10) -> AsyncIterator[int]:
     """Run a server that responds to allowed clients, and yield its port."""
 
     async def handle(request: Request) -> Response | None:
@@ -104,7 +104,9 @@ async def serving(tls: PeerTls) -> AsyncIterator[int]:
         return Response(200, "in") if await tls.is_address_allowed(request.transport) else None
 
     server = HttpServer(handle, lambda error: None)
-    listener = await asyncio.get_running_loop().create_server(tls.accepting(server, 10), "127.0.0.1", 0)
+    listener = await asyncio.get_running_loop().create_server(
+        tls.accepting(server, timeout_s), "127.0.0.1", 0
+    )
     try:
         yield listener.sockets[0].getsockname()[1]
     finally:
@@ -210,6 +212,21 @@ def test_unfinished_handshakes_are_closed_at_the_end(run, authority, identity):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             assert await can_connect(port, tls)
         assert await reader.read() == b""
+        writer.close()
+
+    run(main())
+
+
+def test_a_new_handshake_replaces_the_oldest_at_the_limit(run, authority, identity, monkeypatch):
+    monkeypatch.setattr("etcdpy.api.peer.tls.memory_bytes", lambda: 0)
+    monkeypatch.setattr("etcdpy.api.peer.tls.HANDSHAKES_MIN", 1)
+
+    async def main():
+        tls = create_tls(authority, identity)
+        async with serving(tls, timeout_s=3600) as port:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            assert await can_connect(port, tls)
+            assert await reader.read() == b""
         writer.close()
 
     run(main())
