@@ -340,16 +340,17 @@ class _SnapshotUpload:
 
     async def read(self, size: int) -> bytes:
         """Return the next `size` bytes. Raises TimeoutError and BodyError."""
-        pieces, missing = [self._buffer], size - len(self._buffer)
-        while missing > 0:
+        data = bytearray(self._buffer)
+        while len(data) < size:
             piece = await self._read_some()
             if not piece:
                 raise BodyError("unexpected EOF")
-            pieces.append(piece)
-            missing -= len(piece)
-        data = b"".join(pieces)
-        self._buffer = data[size:]
-        return data[:size]
+            data += piece
+            self._body.kept_bytes = len(data)
+        self._buffer = bytes(data[size:])
+        del data[size:]
+        self._body.kept_bytes = size
+        return bytes(data)
 
     async def rest(self) -> AsyncIterator[bytes]:
         """Yield the remaining bytes."""

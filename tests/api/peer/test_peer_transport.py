@@ -4,7 +4,7 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -374,6 +374,26 @@ def test_snapshot_is_sent_with_its_database() -> None:
             assert message.snapshot.index == 5
             assert two.member.databases == [b"page" * 10_000]
             assert await one.member.snapshots.get() == (2, True)
+
+    run(scenario)
+
+
+def test_unfinished_snapshot_envelope_counts_as_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("etcdpy.net.http1.server.memory_bytes", lambda: 0)
+    monkeypatch.setattr("etcdpy.net.http1.server.MEMORY_BYTES_MIN", 2_000_000)
+
+    async def scenario() -> None:
+        async with pair() as (one, _):
+            peer = await RawPeer.connect(one.url)
+            fields = [*map(": ".join, HEADERS.items()), "Content-Length: 4000008"]
+            head = get("/raft/snapshot", *fields, method="POST")
+            try:
+                peer.write(head + (5_000_000).to_bytes(8, "big") + bytes(4_000_000))
+                with suppress(ConnectionError):
+                    assert await peer.reader.read(100) == b""
+            finally:
+                peer.abort()
+                RawPeer.open.remove(peer)
 
     run(scenario)
 
