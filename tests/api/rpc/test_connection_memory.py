@@ -7,6 +7,7 @@ import ssl
 import tracemalloc
 from collections import deque
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,7 +17,7 @@ from etcdpy.api.rpc.port.connection import CONNECTION_BYTES
 from etcdpy.api.rpc.port.port import PortLimits
 from tests.api.rpc.grpc_wire import MemoryClient
 from tests.api.rpc.listening import Peer, client_port, on_both_loops
-from tests.api.rpc.test_slowed_reading import ECHO, MIB, STREAM, Server, Socket
+from tests.api.rpc.test_slowed_reading import ECHO, HOLD, MIB, STREAM, Server, Socket
 from tests.attacks.test_crowds import HANDSHAKES, LOADS, POST, UPGRADE
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
@@ -165,6 +166,42 @@ def test_memory_limits_the_connections_and_strangers_displace_no_user() -> None:
     server.clock.advance(2)
     assert Socket(server).is_closed
     assert not user.is_closed
+
+
+def test_strangers_displace_no_client_with_a_certificate_while_auth_is_off() -> None:
+    server = Server(bytes_max=16 * CONNECTION_BYTES)
+    known = Socket(server)
+    known.connection.grpc.certificate_name = "apiserver"
+    server.clock.advance(1)
+    strangers = [Socket(server, b"") for _ in range(11)]
+    server.clock.advance(2)
+    assert not Socket(server).is_closed
+    assert not known.is_closed
+    assert any(one.is_closed for one in strangers)
+
+
+def test_a_burst_at_the_limit_closes_no_more_idle_connections_than_needed() -> None:
+    server = Server(bytes_max=400 * CONNECTION_BYTES)
+    server.port.limits = replace(server.port.limits, connections_max=1000)
+    idle = [Socket(server) for _ in range(300)]
+    server.clock.advance(2)
+    for _ in range(40):
+        Socket(server)
+    assert sum(one.is_closed for one in idle) == 40
+
+
+def test_a_client_with_a_backlog_waits_if_other_connections_leave_little_memory() -> None:
+    server = Server(8 * MIB, 16 * MIB)
+    busy = Socket(server)
+    server.port.memory.add(Socket(server).connection, 13 * MIB)  # stands for many watchers
+    for _ in range(40):
+        busy.calls(HOLD, 50, reset=True)
+    server.clock.advance(0.1)
+    assert not busy.is_closed
+    last = busy.calls(ECHO)
+    server.held = deque(maxlen=0)
+    server.clock.advance(5)
+    assert busy.answer(last)
 
 
 def test_requests_of_strangers_leave_room_for_those_of_a_user() -> None:

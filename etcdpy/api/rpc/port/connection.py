@@ -474,8 +474,9 @@ class Connection(asyncio.Protocol):
 
     @property
     def has_login(self) -> bool:
-        """Whether a request has had a valid token or certificate."""
-        return self.grpc is not None and bool(self.grpc.client.user)
+        """Whether the client has shown a valid token or certificate. A certificate counts without auth."""
+        grpc = self.grpc
+        return grpc is not None and (bool(grpc.client.user) or grpc.certificate_name is not None)
 
     def drop_caches(self) -> None:
         """Free the engine's caches, and the space that ended streams have left."""

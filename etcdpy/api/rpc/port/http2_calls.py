@@ -296,7 +296,7 @@ class GrpcConnection:
         """Whether to stop reading the socket until waiting writes or abandoned calls have made progress."""
         if self.abandoned_calls >= self.port.http2_limits.streams_max:
             return True
-        is_short = self.shared.request_bytes > self.shared.request_bytes_max // 2
+        is_short = self.shared.request_bytes > self.shared.request_bytes_max // 2 or self.port.memory.is_short
         return is_short and (Need.WRITE in self.client.waiting or self.abandoned_bytes > SMALL_BYTES)
 
     def restore_window(self) -> None:

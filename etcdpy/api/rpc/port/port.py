@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
 from math import inf
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from etcdpy.api.rpc.grpc.backpressure import REQUEST_TOO_SLOW, STALL_S
 from etcdpy.api.rpc.port.connection import Connection, FlushQueue, peer_name
@@ -193,6 +193,7 @@ class Port:
         # Close several at once, because each search scans all connections.
         for _, _, connection in nsmallest(min(len(self.connections) // 100 + 1, IDLE_CLOSED_MAX), idle):
             self.connections.discard(connection)
+            self.memory.remove(cast("Holder", connection))  # more may be accepted before it is lost
             self.report.ended(Reason.IDLE_CONNECTION, _address_of(connection))
             connection.abort()
         if not idle:
