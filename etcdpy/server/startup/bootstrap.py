@@ -71,6 +71,8 @@ PRIVATE_MODE = 0o700
 
 # The staging directory in which `etcdpyutl` builds the contents of a data directory.
 STAGING_NAME = "etcdpyutl.tmp"
+# The subdirectories in which the manual prepares new data, because a data directory may be a mount point.
+PREPARED_NAMES = ("restored", "salvaged")
 
 # Database key under which the member ID and cluster ID are stored.
 IDENTITY_KEY = b"member"
@@ -175,6 +177,13 @@ def check_is_usable(where: Layout) -> None:
             raise DataDirectoryError(
                 f"a restore or an import into {where.data_dir} has not finished. Run it again, or remove "
                 f"{staging} to start without data"
+            )
+    for name in PREPARED_NAMES:
+        prepared = where.data_dir / name / "member"
+        if os.path.isdir(prepared) and not (where.data_dir / "member").exists():
+            raise DataDirectoryError(
+                f"{where.data_dir} has no member, but {name} data: move {prepared} into it, or move "
+                f"{prepared.parent} away to start without data"
             )
 
 

@@ -9,6 +9,7 @@ import pytest
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
 from etcdpy.commands.utl.database import open_bbolt, rewrite_bbolt
+from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable
 from etcdpy.storage import bolt
 
 
@@ -51,6 +52,13 @@ def test_a_second_run_leaves_the_files_of_the_first_alone(tmp_path):
     with staged(layout), pytest.raises(CommandError, match="another command"), create_data_directory(layout):
         pass
     assert layout.backend.read_text() == "first"
+
+
+def test_no_empty_member_starts_beside_restored_data_that_is_not_in_place(tmp_path):
+    with staged(resolve_layout(str(tmp_path / "restored"), "")):
+        pass
+    with pytest.raises(DataDirectoryError, match="has no member, but restored data"):
+        check_is_usable(resolve_layout(str(tmp_path), ""))
 
 
 @pytest.fixture
