@@ -82,13 +82,14 @@ def take_dotenv(environment: MutableMapping[str, str], password: str) -> list[st
 
     Call this after `take_root_password`, with its result. `cli` then applies them only to a new cluster.
     """
-    warnings = []
+    warnings = [
+        f"{name} in .env has no effect; set it in docker-compose.override.yml"
+        for name in environment.pop(f"{DOTENV}_UNUSED", "").split()
+        if name not in environment
+    ]
     for name in environment.pop(DOTENV, "").split():
-        value = environment.pop(f"{DOTENV}_{name}", None)
-        if value is None:
-            if name not in environment:
-                warnings.append(f"{name} in .env has no effect; set it in docker-compose.override.yml")
-        elif not password:
+        value = environment.pop(f"{DOTENV}_{name}", "")
+        if not password:
             environment[name] = value
         elif name != ALLOW_NONE and (name, value) != (PASSWORD, password):
             warnings.append(f"{name} in .env is not used, because the service sets a root password itself")

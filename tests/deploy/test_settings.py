@@ -64,6 +64,12 @@ def test_upgrade_page_lists_what_compose_passes_on() -> None:
     assert names <= set(re.findall(r"ETCD_\w+", (DEPLOY.parent / "docs/operate/upgrade.md").read_text()))
 
 
+def test_compose_passes_on_or_reports_every_setting() -> None:
+    text = (DEPLOY / "compose/settings.env").read_text() + (DEPLOY.parent / "docker-compose.yml").read_text()
+    handled = {*re.findall(r"(?m)^ *(ETCD_\w+):?$", text), *re.findall(r"\$\{(ETCD_\w+)", text)}
+    assert {flag.variable for flag in FLAGS.values()} <= handled
+
+
 @pytest.mark.external
 def test_systemd_accepts_the_unit() -> None:
     program = installed_program("systemd-analyze")

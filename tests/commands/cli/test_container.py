@@ -143,7 +143,8 @@ def test_root_password_enables_auth(tmp_path: Path, program: tuple[str, ...]) ->
 
 def test_dotenv_yields_to_the_service_and_warns_of_what_is_unused() -> None:
     given = {
-        "ETCDPY_DOTENV": " ETCD_ROOT_PASSWORD  ETCD_BACKUP_URL ETCD_WAL_DIR",
+        "ETCDPY_DOTENV": " ETCD_ROOT_PASSWORD ",
+        "ETCDPY_DOTENV_UNUSED": "ETCD_BACKUP_URL\n ETCD_WAL_DIR",
         "ETCDPY_DOTENV_ETCD_ROOT_PASSWORD": "secret",
         "ETCD_WAL_DIR": "/wal",
     }
