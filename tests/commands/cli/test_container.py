@@ -151,7 +151,7 @@ def test_dotenv_yields_to_the_service_and_warns_of_what_is_unused() -> None:
     for own, warned in (("", []), ("secret", []), ("other", ["ETCD_ROOT_PASSWORD"])):
         environment = dict(given)
         warnings = container.take_dotenv(environment, own)
-        assert [warning.split()[0] for warning in warnings] == [*warned, "ETCD_BACKUP_URL"]
+        assert [warning.split()[0] for warning in warnings] == ["ETCD_BACKUP_URL", *warned]
         assert environment.get("ETCD_ROOT_PASSWORD") == (None if own else "secret")
 
 
