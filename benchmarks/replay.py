@@ -28,9 +28,10 @@ from typing import TYPE_CHECKING
 from etcdpy.foundation.compilation import is_compiled
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.archive import Archive
-from etcdpy.operations.backup.bases import no_progress, opened_base
+from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.format import BaseState, Mark, Timeline
+from etcdpy.operations.backup.progress import no_progress
 from etcdpy.operations.backup.replay import apply_segment
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
@@ -109,7 +110,7 @@ def print_replay_rates(name: str, count: int) -> None:
     with opened_base(archive, timeline.bases[0], directory, no_progress) as state:
         began, cpu_began = time.perf_counter(), time.process_time()
         replayer = Replayer(state)
-        for header, entries in timeline.entries(1, count + 1):
+        for header, entries in timeline.log.entries(1, count + 1):
             apply_segment(replayer, header, entries)
         replayer.finish()
         seconds, cpu_seconds = time.perf_counter() - began, time.process_time() - cpu_began

@@ -23,7 +23,8 @@ Invariants:
     store            the interface of `directory_store`, `object_store` (S3, GCS, Azure) and `memory_store`
     location         parses the archive's URL
     catalog          lists what is restorable, and chooses the files for a moment (see `moments`)
-    overlaps         finds long segments where two members have uploaded the same entries
+    decision         the rules of that choice and of pruning, as pure functions
+    log              finds and reads segments; `scan` reads all their headers into a `log_map`
     replay           restores a moment: `bases` opens a base in a `workspace`, `applying` applies the log
     change_replay    reports the changes of keys during a replay; `authors` finds their user, member and time
     verification     checks a whole timeline; `comparison` compares two states

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import errno
 import gc
-from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import TYPE_CHECKING, Final, Protocol
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.operations.backup.applying import finish_compactions, offline_state
@@ -32,34 +32,11 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.format import BaseManifest
+    from etcdpy.operations.backup.progress import ShowProgress
     from etcdpy.server.core.state import State
 
 GC_THRESHOLD: Final = 100_000
 HEAD_BYTES: Final = 32  # enough to recognise a database
-
-
-class Advancing(Protocol):
-    """The progress of one step."""
-
-    def advance(self, amount: int) -> None: ...
-
-
-class ShowProgress(Protocol):
-    """Shows the progress of one step during a `with` block, like `commandline.progress.Progress`."""
-
-    def __call__(
-        self, label: str, total: int = 0, *, in_bytes: bool = True
-    ) -> AbstractContextManager[Advancing]: ...
-
-
-class _Silent:
-    def advance(self, amount: int) -> None:
-        """Do nothing."""
-
-
-def no_progress(label: str, total: int = 0, *, in_bytes: bool = True) -> AbstractContextManager[Advancing]:
-    """The default `ShowProgress`: shows nothing."""
-    return nullcontext(_Silent())
 
 
 @contextmanager

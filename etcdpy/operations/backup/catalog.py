@@ -1,23 +1,20 @@
 """Determines what an archive can restore, and chooses the files for a given moment.
 
-A week of backups contains 120,000 segments, so headers are found by binary search. A missing segment between
-two bases is therefore noticed only when a restore or `TimelineCatalog.check_headers` reads the whole log.
+There is one rule. If the chain of segments from a base reaches the point that the caller has named, that is
+enough. Otherwise, so for the newest state or at a hole, all headers are read, and `decision` chooses.
 """
 
 from __future__ import annotations
 
-import functools
-from array import array
-from bisect import bisect_left, bisect_right
-from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise, takewhile
-from typing import TYPE_CHECKING, Final, TypeVar
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.escaping import printable
-from etcdpy.operations.backup import names, overlaps
+from etcdpy.operations.backup import decision, names
 from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX
+from etcdpy.operations.backup.decision import Choice, Refusal
 from etcdpy.operations.backup.errors import (
     BackupError,
     DamagedError,
@@ -27,18 +24,17 @@ from etcdpy.operations.backup.errors import (
     StoreError,
 )
 from etcdpy.operations.backup.format import Mark, Timeline
-from etcdpy.operations.backup.threads import ReadAhead
+from etcdpy.operations.backup.log import ArchivedLog
+from etcdpy.operations.backup.progress import no_progress
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable
 
     from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
-    from etcdpy.raft.messages import Entry
+    from etcdpy.operations.backup.format import BaseManifest
+    from etcdpy.operations.backup.log_map import Segment
+    from etcdpy.operations.backup.progress import ShowProgress
 
-T = TypeVar("T")
-
-CACHED_HEADERS_MAX: Final = 64
 # `spans` reads all headers if a log has at most this many segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000
 CHECKED_LOCAL_MAX: Final = 10_000
@@ -63,48 +59,12 @@ class Span:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Choice:
-    """The files for a moment: a base, and the entries after it up to `last_index`.
-
-    Attributes:
-        mark: the mark at `last_index`. None if a revision was requested, because the revision's index is
-            only found during the replay, and the last segment may extend past it.
-        is_after_end: the time is after the last mark. The cluster was idle, or later writes are not archived.
-        has_late_writes: the next writes have approximate marks, so they may predate the requested time.
-        is_clock_wrong: a member's clock was wrong around the requested time.
-    """
-
-    base: BaseManifest
-    revision: int
-    last_index: int
-    mark: Mark | None = None
-    is_after_end: bool = False
-    has_late_writes: bool = False
-    is_clock_wrong: bool = False
-
-    def time_warnings(self) -> Iterator[str]:
-        """Yield the reasons why this may not be the state that the cluster had at the requested time."""
-        if self.is_after_end:
-            yield "the archive ends before that time: the cluster was idle, or its last writes are missing"
-        if self.has_late_writes:
-            yield (
-                "this revision may lack writes from before that time: a member archived the next ones while "
-                "it caught up, so their times are unknown. Choose by revision to include them"
-            )
-        if self.is_clock_wrong:
-            yield (
-                "the time is not certain: the clock of a member was wrong around then, so this revision may "
-                "be earlier or later than the cluster's. Check the data, or choose by revision"
-            )
-
-
 class Catalog:
     """The timelines of an archive, oldest first. They are listed once, on construction."""
 
-    def __init__(self, archive: Archive) -> None:
+    def __init__(self, archive: Archive, progress: ShowProgress = no_progress) -> None:
         self.archive = archive
-        found = [TimelineCatalog(archive, timeline_id) for timeline_id in archive.timeline_ids()]
+        found = [TimelineCatalog(archive, timeline_id, progress) for timeline_id in archive.timeline_ids()]
         found = [one for one in found if not one.is_claim]
         self.timelines = sorted(found, key=lambda one: one.timeline.created_ns)
 
@@ -130,7 +90,6 @@ class Catalog:
             )
         if len(found) != 1:
             raise NotRestorableError("\n".join([problem, *(one.describe() for one in self.timelines)]))
-        found[0].search_forks()
         return found[0]
 
     def highest_revision(self) -> int:
@@ -165,33 +124,38 @@ class TimelineCatalog:
     Attributes:
         timeline: the contents of `timeline.json`, or values derived from the bases if it is unreadable.
         bases: the usable bases, in index order.
-        segments: the first indexes of the usable segments, in ascending order.
-        problems: the error of each unreadable file, by file name.
-        is_checked: all headers have been read.
+        log: finds and reads the segments.
+        segments: the first indexes of the listed segments, in ascending order.
     """
 
-    def __init__(self, archive: Archive, timeline_id: str) -> None:
+    def __init__(
+        self,
+        archive: Archive,
+        timeline_id: str,
+        progress: ShowProgress = no_progress,
+        should_stop: Callable[[], bool] = lambda: False,
+    ) -> None:
         self.archive = archive
         self.id = timeline_id
-        self.problems: dict[str, BackupError] = {}
         self.bases: list[BaseManifest] = []
-        self.is_checked = False
-        self._has_searched_forks = False
-        self._base_indexes = base_indexes = archive.base_indexes(timeline_id)
-        listed = dict(archive.segment_sizes(timeline_id))
-        self.segments = array("Q", sorted(listed))
-        self._sizes = array("Q", map(listed.__getitem__, self.segments))
-        self.is_empty = not base_indexes and not self.segments
-        self._listed_index_max = max([0, *base_indexes[-1:], *self.segments[-1:]])
-        self._holes: set[int] = set()  # indexes at which the log is known to be interrupted
-        self._read_header = functools.lru_cache(CACHED_HEADERS_MAX)(archive.read_header)
-        self._read_sign = overlaps.SignReader(functools.partial(self._read_header, timeline_id))
+        self._progress = progress
+        self._problems: dict[str, BackupError] = {}
+        base_indexes = archive.base_indexes(timeline_id)
         for index in base_indexes:
             try:
                 self.bases.append(archive.read_manifest(timeline_id, index))
             except (DamagedError, NewerFormatError) as error:
-                self.problems[names.manifest_name(timeline_id, index)] = error
+                self._problems[names.manifest_name(timeline_id, index)] = error.copy()
+        self.log = ArchivedLog(archive, timeline_id, self.bases, progress, should_stop)
+        self.segments = self.log.first_indexes
+        self.is_empty = not base_indexes and not self.segments
+        self._listed_index_max = max([0, *base_indexes[-1:], *self.segments[-1:]])
         self.timeline = self._read_timeline()
+
+    @property
+    def problems(self) -> dict[str, BackupError]:
+        """The error of each file that was found to be unreadable, by file name."""
+        return self._problems | self.log.problems()
 
     @property
     def is_claim(self) -> bool:
@@ -199,29 +163,38 @@ class TimelineCatalog:
         is_deleted = isinstance(self.problems.get(names.timeline_name(self.id)), MissingError)
         return self.is_empty and (self.timeline.is_claim or is_deleted)
 
-    def choose(self, *, revision: int | None = None, time_ns: int | None = None) -> Choice:
+    def choose(
+        self, *, revision: int | None = None, time_ns: int | None = None, cluster_revision: int | None = None
+    ) -> Choice:
         """Choose the files for a revision, for a time, or by default for the newest state.
+
+        Args:
+            cluster_revision: see `Moment`.
 
         Raises:
             NotRestorableError: the moment is too old, too new, in a gap, or needs a file in `problems`.
             NewerFormatError: a newer release has written to this timeline.
+            StoreError: the store does not deliver a file that may be needed.
         """
-        self.search_forks()
-        choice = self._choose_time(time_ns) if revision is None else self._choose_revision(revision)
+        if revision is not None:
+            choice = self._choose_revision(revision)
+        elif time_ns is not None:
+            choice = self._choose_time(time_ns, cluster_revision)
+        else:
+            choice = self._choose_newest()
+        needs_log = not isinstance(choice, Choice) or choice.last_index > choice.base.index
         for error in self.problems.values():
-            if isinstance(error, NewerFormatError) and (
-                choice is None or choice.last_index > choice.base.index
-            ):
+            if needs_log and isinstance(error, NewerFormatError):
                 raise error
-        if choice is None or self._first_hole(choice.base.index, choice.last_index) is not None:
-            raise self._refusal(revision, time_ns)
-        if time_ns is not None and self.is_time_uncertain(time_ns, choice.last_index):
-            return replace(choice, is_clock_wrong=True)
-        return choice
+        if isinstance(choice, Choice):
+            return choice
+        if choice is not None and isinstance(error := self.log.error_of(choice.first_index), StoreError):
+            raise error
+        raise self._refusal(revision, time_ns)
 
     def is_time_uncertain(self, time_ns: int, index: int) -> bool:
         """Return whether a clock was wrong at `time_ns`. `index` is that of the last mark up to that time."""
-        last, following = self.last_header(), self.covering(index + 1)
+        last, following = self.log.last_header(), self.log.covering(index + 1)
         for header in filter(None, (last, following)):
             if any(one.has(time_ns) for one in header.uncertain_times):
                 return True
@@ -229,7 +202,7 @@ class TimelineCatalog:
             return False
         # Release 0.1 does not record uncertain periods, but a clock that was set back leaves successive
         # writes with identical timestamps.
-        further = self.covering(following.last_index + 1)
+        further = self.log.covering(following.last_index + 1)
         marks = [one for one in (*following.marks, *(further.marks if further else ())) if one.index > index]
         return any(a.time_ns == b.time_ns and a.revision < b.revision for a, b in pairwise(marks))
 
@@ -243,7 +216,7 @@ class TimelineCatalog:
         if all(names.derived_id(cluster_id, number) != self.id for number in range(DERIVED_IDS_MAX)):
             return []
         marks = [base.mark for base in self.bases]
-        if (header := self.last_header()) is not None and marks and header.last_index > marks[-1].index:
+        if (header := self.log.last_header()) is not None and marks and header.last_index > marks[-1].index:
             marks.append(header.marks[-1])
         return [
             f"timeline {self.id} may mix two clusters, unless a clock was wrong: revision {higher.revision} "
@@ -253,137 +226,18 @@ class TimelineCatalog:
             if higher.time_ns < lower.time_ns - CLOCK_SKEW_NS_MAX
         ][:1]
 
-    def entries(self, after_index: int, last_index: int) -> Iterator[tuple[SegmentHeader, list[Entry]]]:
-        """Yield the entries after `after_index` up to `last_index`, one segment at a time.
-
-        Raises DamagedError if a segment is missing or inconsistent. Pass that error to `exclude`.
-        """
-        read = functools.partial(self.archive.check_segment, self.id)
-        entries: list[Entry] = []
-        for header, body in self._follow(read, self.size_of, after_index, last_index):
-            previous, entries = entries, self.archive.unpack_segment(header, body)
-            shared = min(after_index + 1 - header.first_index, len(previous))
-            if shared and previous[-shared:] != entries[: after_index + 1 - header.first_index][-shared:]:
-                problem = "differs from the segment that it overlaps: they are of different histories"
-                raise DamagedError(header.name, problem)
-            yield header, entries[max(after_index + 1 - header.first_index, 0) :][: last_index - after_index]
-            after_index = header.last_index
-
-    def headers(self, after_index: int, last_index: int) -> Iterator[SegmentHeader]:
-        """Yield the headers of the segments in a range, checking their sizes. Raises DamagedError."""
-        found = self._follow(lambda one: (self._check_header(one), b""), lambda _: 0, after_index, last_index)
-        return (header for header, _ in found)
-
-    def size_of(self, first_index: int) -> int:
-        """Return the listed size of a segment; 0 if it is not listed."""
-        position = bisect_left(self.segments, first_index)
-        is_listed = position < len(self.segments) and self.segments[position] == first_index
-        return self._sizes[position] if is_listed else 0
-
-    def listed(self, after_index: int, last_index: int) -> array[int]:
-        """Return the first indexes of the segments that begin after `after_index`, up to `last_index`."""
-        segments = self.segments
-        return segments[bisect_right(segments, after_index) : bisect_right(segments, last_index)]
-
     def exclude(self, error: DamagedError) -> None:
         """Exclude a damaged file. `choose` then tries an older base, or reports what is still restorable."""
-        self.problems.setdefault(error.name, error)
-        self.bases = [one for one in self.bases if error.name not in (one.name, *map(one.name_of, one.files))]
         folder, _, last = error.name.rpartition("/")
         if folder == names.log_folder(self.id):
-            self._drop_segment(int(last))
-
-    def header(self, first_index: int) -> SegmentHeader | None:
-        """Return the header of a segment. If it is unreadable, exclude the segment and return None."""
-        try:
-            return self._read_header(self.id, first_index)
-        except (DamagedError, NewerFormatError) as error:
-            self._exclude_segment(first_index, error)
-            return None
-
-    def covering(self, index: int) -> SegmentHeader | None:
-        """Return the header of a segment that contains entry `index`."""
-        return next(self.all_covering(index), None)
-
-    def all_covering(self, index: int) -> Iterator[SegmentHeader]:
-        """Yield the headers of the segments that contain entry `index`, latest first."""
-        return (one for one in self._headers_up_to(index) if one.last_index >= index)
-
-    @functools.cached_property
-    def long_segments(self) -> list[overlaps.LongSegment]:
-        """The segments in which many others begin. The search reads old files, so it adds no `problems`."""
-        read = functools.partial(self._read_header, self.id)
-        try:
-            return list(overlaps.find_long(self.segments, self._base_indexes, read))
-        except StoreError:
-            # A resumed log shows in two headers, so one unread header does not hide it.
-            if self.forks or len(self._read_sign.failures) > 1:
-                raise
-            return []
-
-    @functools.cached_property
-    def forks(self) -> list[int]:
-        """The indexes of the bases at which the log may have forked."""
-        read, bases = self._read_sign, self._base_indexes
-        return [
-            one for one in bases if overlaps.may_fork_at(one, self.segments, read, is_oldest=one == bases[0])
-        ]
-
-    def may_fork_up_to(self, index: int) -> bool:
-        """Return whether a base up to `index` shows a fork, or a header up to it could not be examined."""
-        # The list is made at once, because a thread that reads ahead may still add a failure.
-        suspects = [*self.forks, *self._read_sign.failures]
-        return any(one <= index for one in suspects)
-
-    def shows_fork(self, successive: array[int], should_stop: Callable[[], bool] = lambda: False) -> bool:
-        """Return whether the headers of these segments show a fork. Read no more once `should_stop`."""
-        with self._read_ahead(self._read_sign, successive) as ahead:
-            return overlaps.shows_fork(successive, lambda one: None if should_stop() else ahead.get(one))
-
-    def search_forks(self) -> None:
-        """Call `search_all` if there is a sign of a fork. Otherwise one problem names the unread headers."""
-        if self._has_searched_forks:
+            self.log.exclude(int(last), error)
             return
-        if self.forks or self.shows_fork(self.segments[-overlaps.TAIL_SEGMENTS :]):
-            self.search_all()
-            return
-        self.long_segments, self._has_searched_forks = [], True
-        if failures := list(self._read_sign.failures.items()):
-            first_index, problem = failures[0]
-            if len(failures) > 1:
-                problem += f" (the first of {len(failures)} unread segments, which may hide later writes)"
-            self.problems.setdefault(names.segment_name(self.id, first_index), StoreError(problem))
-
-    def search_all(self, should_stop: Callable[[], bool] = lambda: False) -> None:
-        """Read every header, to make `long_segments` complete. Read no more once `should_stop`.
-
-        A damaged segment may be the end of a branch, so it is added to `problems` however old it is.
-        A StoreError ends the search, because the file may be intact.
-        """
-        # If no base shows the fork, none has to be kept for it.
-        fork = max(self.forks or self._base_indexes, default=0)
-        self.long_segments = [overlaps.LongSegment(one, fork) for one in self._read_long(should_stop)]
-        self._has_searched_forks = True
-
-    def segment_with(self, index: int) -> int:
-        """Return the first index of the segment containing entry `index`, or `index` if none is listed."""
-        position = bisect_left(self.segments, index)
-        if position < len(self.segments) and self.segments[position] == index:
-            return index
-        header = self.covering(index)
-        if header is not None:
-            return header.first_index
-        if isinstance(known := self.problems.get(names.segment_name(self.id, index)), DamagedError):
-            raise known
-        return index
-
-    def last_header(self) -> SegmentHeader | None:
-        """Return the header at the end of the readable log."""
-        return self._last_reached(lambda _: True)
+        self._problems.setdefault(error.name, error)
+        self.bases = [one for one in self.bases if error.name not in (one.name, *map(one.name_of, one.files))]
 
     def newest(self) -> Mark | None:
-        """Return the last moment in a readable file, whether or not it can be restored."""
-        header = self.last_header()
+        """Return the last moment in a readable file, restorable or not; see `ArchivedLog.last_header`."""
+        header = self.log.last_header()
         marks = [*(header.marks[-1:] if header else ()), *(one.mark for one in self.bases[-1:])]
         return max(marks, key=lambda mark: mark.index, default=None)
 
@@ -404,28 +258,11 @@ class TimelineCatalog:
         is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
         return "the log has not reached the next base" if is_ahead else None
 
-    def check_headers(self, advance: Callable[[], object] = lambda: None, after_index: int = 0) -> None:
-        """Read the headers after `after_index`, to find wrong sizes and holes that binary search misses.
-
-        `advance` is called once per header.
-        """
-        self.search_forks()
-        previous, first = None, self.covering(after_index) if after_index else None
-        indexes = self.listed(first.first_index - 1 if first else after_index, self._listed_index_max)
-        with self._read_ahead(self._check_header, indexes) as ahead:
-            for first_index in indexes:
-                advance()
-                try:
-                    header = ahead.get(first_index)
-                    self._check_link(previous, header)
-                except (DamagedError, NewerFormatError) as error:
-                    self._exclude_segment(first_index, error)
-                    continue
-                if previous is not None and first_index > previous.last_index + 1:
-                    self._holes.add(previous.last_index + 1)
-                if previous is None or header.last_index > previous.last_index:
-                    previous = header
-        self.is_checked |= not after_index
+    def check_headers(self) -> None:
+        """Read all headers, to find wrong sizes, holes and files of another history. Raises StoreError."""
+        if undelivered := self.log.scan().undelivered:
+            raise self.log.error_of(undelivered[0])
+        self.log.exclude_foreign()
 
     def check_sizes(self) -> None:
         """Check that all bases and segments exist and have the expected sizes.
@@ -441,18 +278,21 @@ class TimelineCatalog:
         for damage in [base.damage for base in self.bases if base.damage is not None]:
             if self._is_affected_by(damage.name):
                 self.exclude(DamagedError(damage.name, f"{damage.problem}, as a member has found"))
-        self.check_headers(after_index=self.bases[-1].index if self.bases and self._is_long else 0)
+        if self.bases and self._is_long:
+            self._check_newest_headers()
+        else:
+            self.check_headers()
 
     def spans(self) -> list[Span]:
         """Return the restorable ranges, oldest first. Consecutive spans are separated by a gap."""
-        if not self.is_checked and not self._is_long:
-            self.check_headers()
+        if not self._is_long or not self._seems_unbroken():
+            self.log.exclude_foreign()
         spans: list[Span] = []
-        for base, following in zip(self.bases, [*self.bases[1:], None], strict=False):
-            last = self._reach(base, following.index if following else self._listed_index_max)
-            is_joined = bool(spans) and spans[-1].last.index >= base.index
-            first = spans.pop().first if is_joined else base.mark
-            spans.append(Span(first, last, self._end_reason(last.index, following)))
+        for base in self.bases:
+            if not spans or spans[-1].last.index < base.index:
+                last = self.log.reach(base.mark)
+                last = next((one.mark for one in self.bases if one.index == last.index), last)
+                spans.append(Span(base.mark, last, self._end_reason(last.index)))
         return spans
 
     def describe(self) -> str:
@@ -464,45 +304,87 @@ class TimelineCatalog:
             lines[0] += " nothing: it has no usable base"
         lines += [f"  {error}" for error in self.problems.values() if str(error) not in "".join(lines)][:10]
         lines += [f"  Warning: {warning}" for warning in self.mixing_warnings()]
-        if not self.is_checked:
+        if not self.log.is_scanned:
             lines.append("  if no other file is damaged; `etcdpyutl backup verify` checks all of them")
         return "\n".join(map(printable, lines))
 
     # ---- choosing
 
-    def _choose_revision(self, revision: int) -> Choice | None:
+    # These methods return None if no base is old enough.
+
+    def _choose_newest(self) -> Choice | Refusal | None:
+        if not self.bases:
+            return None
+        return decision.choose_newest(self.bases, self.log.scan(), self._listed_index_max)
+
+    def _choose_revision(self, revision: int) -> Choice | Refusal | None:
         base = next((one for one in reversed(self.bases) if one.revision <= revision), None)
         if base is None:
             return None
-        header = self._last_reached(lambda one: one.revision_before <= revision)
-        if header is not None and header.last_index > base.index:
-            return Choice(base, revision, header.last_index) if header.revision_after >= revision else None
-        return Choice(base, revision, base.index) if base.revision == revision else None
+        if not self.log.is_scanned:
+            found = self.log.search(lambda one: one.revision_before <= revision, base.index)
+            choice = decision.choose_revision(base, [found] if found else [], revision)
+            if choice is not None and self._is_reached(choice) and not self.log.is_scanned:
+                return choice
+        choice = decision.choose_revision(base, self.log.scan().usable, revision)
+        return choice if choice is not None and self._is_reached(choice) else self._explain_end(base)
 
-    def _choose_time(self, time_ns: int | None) -> Choice | None:
-        def is_reached(mark: Mark) -> bool:
-            return time_ns is None or mark.time_ns <= time_ns
+    def _choose_time(self, time_ns: int, cluster_revision: int | None) -> Choice | Refusal | None:
+        log = self.log
+        if not log.is_scanned:
+            after_index = max((one.index for one in self.bases if one.time_ns <= time_ns), default=0)
+            found = log.search(lambda one: one.first_time_ns <= time_ns, after_index)
+            choice = self._choose_mark([found] if found else [], time_ns)
+            is_settled = choice is None or self._passes(choice, cluster_revision)
+            # Overlapping segments have the times of different members, and either can have the better mark.
+            if is_settled and not log.is_irregular and not log.is_scanned:
+                return choice
+        choice = self._choose_mark(log.scan().segments, time_ns)
+        if choice is None:
+            return None
+        if not self._is_reached(choice):
+            return self._explain_end(choice.base)
+        if choice.is_after_end:
+            newest = self._choose_newest()
+            if not isinstance(newest, Choice) or newest.last_index > choice.last_index:
+                return self._explain_end(choice.base)
+        return choice
 
-        marks = [one.mark for one in self.bases if is_reached(one.mark)]
-        after_index = marks[-1].index if marks else 0
-        for header in self._around_last_reached(lambda one: is_reached(one.marks[0]), after_index):
-            marks += header.marks
-        mark = max(filter(is_reached, marks), key=lambda one: (one.index, one.time_ns), default=None)
-        base = next((one for one in reversed(self.bases) if mark and one.index <= mark.index), None)
-        if mark is None or base is None:
+    def _choose_mark(self, segments: Iterable[Segment], time_ns: int) -> Choice | None:
+        """Choose among the marks of the bases and of some segments, and add the doubts about that time."""
+        marks: list[Mark] = []
+        for segment in segments:
+            is_around = segment.first_time_ns <= time_ns < segment.end.time_ns
+            header = self.log.header(segment.first_index) if is_around else None
+            marks += header.marks if header else [segment.end]
+        choice = decision.choose_time(self.bases, marks, time_ns)
+        if choice is None or (mark := choice.mark) is None:
             return None
         is_exact = time_ns in (mark.time_ns, mark.time_ns + -mark.time_ns % 1_000_000)  # see `time_text`
-        is_end = not is_exact and self.covering(mark.index + 1) is None
-        if is_end and self._listed_index_max > mark.index:
-            return None
-        if time_ns is None or is_exact:
-            return Choice(base, mark.revision, mark.index, mark)
-        return Choice(base, mark.revision, mark.index, mark, is_end, self._has_late_writes(mark))
+        return replace(
+            choice,
+            is_after_end=not is_exact and self.log.covering(mark.index + 1) is None,
+            has_late_writes=not is_exact and self._has_late_writes(mark),
+            is_clock_wrong=self.is_time_uncertain(time_ns, mark.index),
+        )
+
+    def _is_reached(self, choice: Choice) -> bool:
+        base = choice.base
+        return choice.last_index == base.index or choice.last_index <= self.log.reach(base.mark).index
+
+    def _passes(self, choice: Choice, cluster_revision: int | None) -> bool:
+        """Return whether the chain reaches the time of a choice, or has all writes of the cluster."""
+        is_complete = cluster_revision is not None and choice.revision >= cluster_revision
+        return self._is_reached(choice) and (is_complete or not choice.is_after_end)
+
+    def _explain_end(self, base: BaseManifest) -> Refusal:
+        log = self.log.scan()
+        return decision.explain_hole(self.bases, log, log.reach(base.mark).index + 1)
 
     def _has_late_writes(self, mark: Mark) -> bool:
         """Return whether a write with an unknown time lies between `mark` and the next exact mark."""
         index = mark.index
-        while header := self.covering(index + 1):
+        while header := self.log.covering(index + 1):
             for one in header.marks:
                 if one.index > index and (not one.is_approximate or one.revision > mark.revision):
                     return one.is_approximate
@@ -527,71 +409,26 @@ class TimelineCatalog:
             problem = "is not in the archive yet" if is_late else "is in a gap of the archive"
         return NotRestorableError(f"{moment} {problem}\n{self.describe()}")
 
-    # ---- the log
+    # ---- listing
 
-    def _last_reached(self, is_reached: Callable[[SegmentHeader], bool]) -> SegmentHeader | None:
-        """Return the last header that satisfies `is_reached`. All earlier headers must satisfy it too."""
-        found = self._bisect(is_reached)
-        while found and (longer := self.covering(found.last_index + 1)) and is_reached(longer):
-            found = longer
-        return found
+    def _check_newest_headers(self) -> None:
+        base, last = self.bases[-1], self.log.last_header()
+        last_index = base.index if last is None else last.last_index
+        after_index = base.index - 1 if self.log.covering(base.index) else base.index
+        try:
+            with self._progress("Checking the newest headers", in_bytes=False):
+                for _ in self.log.headers(after_index, last_index):
+                    pass
+        except (DamagedError, NewerFormatError):
+            self.log.scan()
 
-    def _around_last_reached(
-        self, is_reached: Callable[[SegmentHeader], bool], after_index: int
-    ) -> Iterator[SegmentHeader]:
-        """Yield the headers that may have the last reached mark from `after_index` on.
-
-        Where the log forks, each branch has the times at which its own member applied the entries. Either can
-        have the better mark, and a late mark in one can end the bisection too early.
-        """
-        found = self._bisect(is_reached, after_index)
-        index = reach = after_index if found is None else found.first_index
-        for header in self.all_covering(index):
-            reach = max(reach, header.last_index)
-            yield header
-        for header in filter(None, map(self.header, self.listed(index, self._listed_index_max))):
-            is_alone = header.first_index > reach and not self.listed(header.first_index, header.last_index)
-            if is_alone and not is_reached(header):
-                return
-            reach = max(reach, header.last_index)
-            yield header
-
-    def _bisect(
-        self, is_reached: Callable[[SegmentHeader], bool], after_index: int = 0
-    ) -> SegmentHeader | None:
-        """Search the segments that begin after `after_index` for the last one that satisfies `is_reached`."""
-        found, low, high = None, bisect_right(self.segments, after_index), len(self.segments)
-        while low < high:
-            middle = high - 1 if high == len(self.segments) else (low + high) // 2  # usually the last
-            header = self.header(self.segments[middle])
-            if header is None:
-                high -= 1
-            elif is_reached(header):
-                found, low = header, middle + 1
-            else:
-                high = middle
-        return found
-
-    def _headers_up_to(self, index: int) -> Iterator[SegmentHeader]:
-        """Yield the last few headers that begin at or before `index`, and long ones, latest first."""
-        nearest = overlaps.nearest(self.segments, index)
-        yield from filter(None, map(self.header, reversed(nearest)))
-        if nearest and self.segments and self.segments[0] < nearest[0]:
-            for header in (one.header for one in reversed(self.long_segments)):
-                if header.first_index < nearest[0] <= header.last_index and self.size_of(header.first_index):
-                    yield header
-
-    def _read_long(self, should_stop: Callable[[], bool]) -> Iterator[SegmentHeader]:
-        listed = self.segments[:]
-        with self._read_ahead(functools.partial(self.archive.read_header, self.id), listed) as ahead:
-            for first_index in takewhile(lambda _: not should_stop(), listed):
-                try:
-                    if overlaps.is_long(listed, header := ahead.get(first_index)):
-                        yield header
-                except MissingError:
-                    pass  # it was pruned after the listing
-                except (DamagedError, NewerFormatError) as error:
-                    self._exclude_segment(first_index, error)
+    def _seems_unbroken(self) -> bool:
+        """Return whether the log is one chain at its end and at the bases, where gaps end."""
+        self.log.last_header()
+        for base in self.bases:
+            self.log.covering(base.index)  # scans at a hole
+            self.log.covering(base.index + 1)
+        return not self.log.is_scanned and not self.log.is_irregular
 
     @property
     def _is_long(self) -> bool:
@@ -603,108 +440,34 @@ class TimelineCatalog:
         """Return whether a name refers to a listed segment, a file of a usable base, or a lost manifest."""
         folder, _, last = name.rpartition("/")
         if folder == names.log_folder(self.id) and names.SEGMENT.fullmatch(last):
-            return self.size_of(int(last)) > 0
+            return self.log.size_of(int(last)) > 0
         if names.MANIFEST.fullmatch(last):
             return all(name != base.name for base in self.bases)
         return any(name == base.name_of(file) for base in self.bases for file in base.files)
-
-    def _follow(
-        self,
-        read: Callable[[int], tuple[SegmentHeader, bytes]],
-        size_of: Callable[[int], int],
-        after_index: int,
-        last_index: int,
-    ) -> Iterator[tuple[SegmentHeader, bytes]]:
-        """Yield the result of `read` for each segment in a range, checking the links between them."""
-        with self._read_ahead(read, self.listed(after_index, last_index), size_of) as ahead:
-            previous, index = None, after_index + 1
-            while index <= last_index:
-                header, body = ahead.get(self.segment_with(index))
-                self._check_link(previous, header)
-                yield header, body
-                previous, index = header, header.last_index + 1
-
-    def _read_ahead(
-        self, read: Callable[[int], T], indexes: array[int], size_of: Callable[[int], int] = lambda _: 0
-    ) -> closing[ReadAhead[T]]:
-        return closing(ReadAhead(read, indexes if self.archive.store.is_remote else (), size_of))
-
-    def _check_header(self, first_index: int) -> SegmentHeader:
-        return self.archive.check_header(self.id, first_index, self.size_of(first_index))
-
-    def _check_link(self, previous: SegmentHeader | None, header: SegmentHeader) -> None:
-        if previous is None or previous.last_index + 1 != header.first_index:
-            return
-        # A slow member may re-upload pruned segments, with different boundaries and digests.
-        may_be_replaced = bool(self.bases) and previous.last_index < self.bases[0].index
-        is_linked = (
-            may_be_replaced
-            or header.previous_digest in ("", previous.digest)
-            or self._has_predecessor(header)
-        )
-        if not is_linked or header.revision_before != previous.revision_after:
-            raise DamagedError(
-                header.name, f"does not continue {previous.name}: they are of different histories"
-            )
-
-    def _has_predecessor(self, header: SegmentHeader) -> bool:
-        """Return whether the segment that `header` is linked to exists, possibly in another branch."""
-        if any(one.digest == header.previous_digest for one in self._headers_up_to(header.first_index - 1)):
-            return True
-        if self._has_searched_forks:
-            return False
-        self.search_forks()
-        return self._has_predecessor(header)
-
-    def _exclude_segment(self, first_index: int, error: BackupError) -> None:
-        self.problems.setdefault(names.segment_name(self.id, first_index), error)
-        self._drop_segment(first_index)
-
-    def _drop_segment(self, first_index: int) -> None:
-        self._holes.add(first_index)
-        position = bisect_left(self.segments, first_index)
-        if position < len(self.segments) and self.segments[position] == first_index:
-            del self.segments[position], self._sizes[position]
-
-    def _first_hole(self, after_index: int, last_index: int) -> int | None:
-        """Return the first index in a range that is known to be in no segment."""
-        suspects = sorted(one for one in {after_index + 1, *self._holes} if after_index < one <= last_index)
-        return next((index for index in suspects if self.covering(index) is None), None)
-
-    def _reach(self, base: BaseManifest, index_max: int) -> Mark:
-        """Return the last mark that a replay from `base` reaches, stopping at the segment of `index_max`."""
-        while True:
-            problems = len(self.problems)
-            hole = self._first_hole(base.index, index_max)
-            headers = self._headers_up_to(index_max if hole is None else hole - 1)
-            last = max([base.mark, *(one.marks[-1] for one in headers)], key=lambda mark: mark.index)
-            if problems == len(self.problems):  # otherwise a new hole was found, so search again
-                return last
 
     def _resumes_after(self, base: BaseManifest, last_index: int) -> bool:
         """Return whether the segment after `last_index` begins a new chain at a base.
 
         A base that existed before the gap that it closes has no record of the gap.
         """
-        if list(self.listed(last_index, base.index + 1)) != [base.index + 1]:
+        if list(self.log.listed(last_index, base.index + 1)) != [base.index + 1]:
             return False
-        header = self.header(base.index + 1)
+        header = self.log.header(base.index + 1)
         return header is not None and not header.previous_digest
 
-    def _end_reason(self, last_index: int, following: BaseManifest | None) -> str:
-        if last_index >= (following.index if following else self._listed_index_max):
+    def _end_reason(self, last_index: int) -> str:
+        if last_index >= self._listed_index_max:
             return ""
-        name = names.segment_name(self.id, last_index + 1)
-        if name in self.problems:
-            return str(self.problems[name])
-        reason = self.gap_reason(last_index)
-        return str(MissingError(name)) if reason is None else f"a gap: {reason}"
+        error = self.log.error_of(last_index + 1)
+        is_absent = isinstance(error, MissingError) and error.name not in self.problems
+        reason = self.gap_reason(last_index) if is_absent else None
+        return str(error) if reason is None else f"a gap: {reason}"
 
     def _read_timeline(self) -> Timeline:
         try:
             return self.archive.read_timeline(self.id)
         except (DamagedError, NewerFormatError) as error:
-            self.problems[names.timeline_name(self.id)] = error
+            self._problems[names.timeline_name(self.id)] = error.copy()
         cluster_id, time_ns = (self.bases[0].cluster_id, self.bases[0].time_ns) if self.bases else (0, 0)
         return Timeline(id=self.id, cluster_id=cluster_id, created_ns=time_ns, reason="unknown")
 

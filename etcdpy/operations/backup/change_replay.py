@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from etcdpy.operations.backup.authors import Author
-    from etcdpy.operations.backup.bases import ShowProgress
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
+    from etcdpy.operations.backup.progress import ShowProgress
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
@@ -40,7 +40,7 @@ def replay_changes(
         workspace() as directory,
         opened_base(timeline.archive, base, directory, progress) as state,
     ):
-        last = timeline.last_header()
+        last = timeline.log.last_header()
         yield ChangeReplay(state, Authors(state, last.uncertain_times if last else ()), is_selected)
 
 

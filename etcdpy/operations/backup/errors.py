@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Self
+
 from etcdpy.foundation.escaping import printable
 
 
 class BackupError(Exception):
     """Base class of all errors of this package."""
+
+    def copy(self) -> Self:
+        """Return this error without its traceback, which would keep data alive and form reference cycles."""
+        other = type(self).__new__(type(self), *self.args)
+        vars(other).update(vars(self))
+        return other
 
 
 class SettingError(BackupError):

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.config.value_types import BadValue, parse_long_duration
 from etcdpy.foundation.text_input import unwrap
-from etcdpy.operations.backup.catalog import Choice
-from etcdpy.operations.backup.errors import NotRestorableError, SettingError
+from etcdpy.operations.backup.decision import Choice
+from etcdpy.operations.backup.errors import DamagedError, NotRestorableError, SettingError
 
 if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
@@ -27,11 +27,16 @@ class Moment:
     """A revision, a time or an index; by default the newest state.
 
     If both an index and a revision are given, the state at the index must have that revision.
+
+    Attributes:
+        cluster_revision: the revision of the running cluster, if known. A log that reaches it lacks no write,
+            so a time after its end needs no scan.
     """
 
     revision: int | None = None
     time_ns: int | None = None
     index: int | None = None
+    cluster_revision: int | None = None
 
 
 def parse_time(text: str) -> int:
@@ -85,14 +90,14 @@ def choose_files(timeline: TimelineCatalog, moment: Moment) -> Choice:
         return _choose_index(timeline, moment.index, moment.revision or 0)
     if moment.revision is not None:
         return _choose_revision(timeline, moment.revision)
-    return timeline.choose(time_ns=moment.time_ns)
+    return timeline.choose(time_ns=moment.time_ns, cluster_revision=moment.cluster_revision)
 
 
 def _choose_revision(timeline: TimelineCatalog, revision: int) -> Choice:
     """Prefer a base before the revision, because a base at that revision may include later entries."""
     with suppress(NotRestorableError):
         before = timeline.choose(revision=revision - 1)
-        header = timeline.covering(before.last_index)
+        header = timeline.log.covering(before.last_index)
         if header is not None and header.revision_after >= revision:
             return Choice(before.base, revision, header.last_index)
     base = next((one for one in timeline.bases if one.revision == revision), None)
@@ -101,6 +106,9 @@ def _choose_revision(timeline: TimelineCatalog, revision: int) -> Choice:
 
 def _choose_index(timeline: TimelineCatalog, index: int, revision: int) -> Choice:
     base = next((one for one in reversed(timeline.bases) if one.index <= index), None)
-    if base is None or (base.index < index and timeline.covering(index) is None):
-        raise NotRestorableError(f"the entry with index {index} cannot be restored\n{timeline.describe()}")
-    return Choice(base, revision, index)
+    if base is not None:
+        with suppress(DamagedError):
+            if base.index < index:
+                timeline.log.segment_with(index)
+            return Choice(base, revision, index)
+    raise NotRestorableError(f"the entry with index {index} cannot be restored\n{timeline.describe()}")

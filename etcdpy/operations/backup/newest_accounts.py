@@ -17,7 +17,7 @@ from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import NAMES, Bucket
 
 if TYPE_CHECKING:
-    from etcdpy.operations.backup.bases import ShowProgress
+    from etcdpy.operations.backup.progress import ShowProgress
     from etcdpy.operations.backup.replay import Replay
     from etcdpy.storage.backend import Backend
 
@@ -33,7 +33,7 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
     timeline, end = replay.timeline, replay.timeline.newest()
     if end is None or end.index <= replay.index:
         return Accounts.of(replay.state)
-    header = timeline.last_header()
+    header = timeline.log.last_header()
     if header is not None and header.last_index == end.index and header.accounts_index is not None:
         last_index = header.accounts_index
     else:
@@ -45,7 +45,7 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
         state, first_index = offline_state(backend, 1), backend.consistent_index
         last_index = max(last_index, first_index)
         with progress("Comparing users", last_index - first_index, in_bytes=False) as shown:
-            for header, entries in timeline.entries(first_index, last_index):
+            for header, entries in timeline.log.entries(first_index, last_index):
                 try:
                     apply_entries(state, map(_emptied_unless_auth, entries))
                 except UnreadableEntry as error:

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.applying import NO_LIMIT, Replayer
-from etcdpy.operations.backup.bases import no_progress, opened_base
+from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import choose_files
+from etcdpy.operations.backup.progress import no_progress
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import BackendError
@@ -18,10 +19,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.operations.backup.bases import ShowProgress
-    from etcdpy.operations.backup.catalog import Choice, TimelineCatalog
+    from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.operations.backup.decision import Choice
     from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
     from etcdpy.operations.backup.moments import Moment
+    from etcdpy.operations.backup.progress import ShowProgress
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.mvcc import Store
@@ -136,7 +138,7 @@ def _attempt(
     with opened_base(timeline.archive, base, directory, progress) as state:
         with progress("Replaying the log", choice.last_index - base.index, in_bytes=False) as shown:
             replayer = Replayer(state)
-            for header, entries in timeline.entries(base.index, choice.last_index):
+            for header, entries in timeline.log.entries(base.index, choice.last_index):
                 mark = apply_segment(replayer, header, entries, revision_max)
                 shown.advance(len(entries))
             replayer.finish()

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
-from etcdpy.operations.backup.errors import NewerFormatError
+from etcdpy.operations.backup.decision import first_kept_segment
+from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
+from etcdpy.operations.backup.threads import ReadAhead
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.format import BaseManifest
+
+# The last index of segments, by file name and size.
+KnownEnds = dict[tuple[str, int], int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +56,11 @@ class Retention:
 
 
 def prune(
-    archive: Archive, timeline_id: str, retention: Retention, should_stop: Callable[[], bool] = lambda: False
+    archive: Archive,
+    timeline_id: str,
+    retention: Retention,
+    should_stop: Callable[[], bool] = lambda: False,
+    known_ends: KnownEnds | None = None,
 ) -> int:
     """Delete the files that the retention period does not need. Return the number of deleted files.
 
@@ -57,60 +68,60 @@ def prune(
     first, because it replaces everything that is deleted. Pruning is safe to interrupt at any point, and two
     members may prune concurrently. Once `should_stop` has returned True, it must keep doing so.
 
+    Args:
+        known_ends: keeps the headers that a failed run has read, for the next run.
+
     Raises:
+        StoreError: if the store did not deliver the header of an old segment, nothing was deleted.
         DamagedError: that base is damaged. Nothing was deleted; a later base will take its place.
         NewerFormatError: a newer release has written to the timeline. Nothing was deleted.
     """
     catalog = TimelineCatalog(archive, timeline_id)
-    # A segment that is uploaded after the catalog was made may reach beyond the base, so it is not deleted.
-    # The copy is taken now, because the catalog forgets segments that turn out to be damaged.
-    segments = catalog.segments[:]
-    needed = retention.first_needed(catalog.bases)
-    if needed is None or not any(_files_before(catalog, needed, segments)):
-        return 0
-    base = _first_kept(catalog, needed, should_stop)
+    base = retention.first_needed(catalog.bases)
     if base is None:
         return 0
+    known_ends = {} if known_ends is None else known_ends
+    last_indexes = _read_ends(catalog, base, known_ends, should_stop)
     deleted = 0
-    for name in _files_before(catalog, base, segments):
-        if not deleted:
+    for name in _files_before(catalog, base, first_kept_segment(last_indexes, base.index)):
+        if not deleted and not should_stop():
             _check_replacement(catalog, base)
         if should_stop():
             break
         archive.store.delete(name)
         deleted += 1
+    known_ends.clear()
     return deleted
 
 
-def _first_kept(
-    catalog: TimelineCatalog, needed: BaseManifest, should_stop: Callable[[], bool]
-) -> BaseManifest | None:
-    """Return `needed`, or an earlier base without which a long segment could no longer be found.
-
-    Return None if that base is unreadable.
-    """
-    long_segments = catalog.long_segments
-    # Near a fork, any segment can have the only copy of later entries, and one base may be its only sign.
-    outdated = catalog.listed(0, needed.index)
-    if catalog.shows_fork(outdated, should_stop) or catalog.may_fork_up_to(needed.index):
-        catalog.search_all(should_stop)
-        long_segments = [*long_segments, *catalog.long_segments]
-    for base in reversed(catalog.bases):
-        hides_segment = any(one.fork < base.index <= one.header.last_index for one in long_segments)
-        if base.index <= needed.index and not hides_segment:
-            return base
-    return None
+def _read_ends(
+    catalog: TimelineCatalog, base: BaseManifest, known: KnownEnds, should_stop: Callable[[], bool]
+) -> dict[int, int]:
+    """Return the last index of each undamaged segment that begins up to a base, by first index."""
+    log, archive = catalog.log, catalog.archive
+    keys = {one: (names.segment_name(catalog.id, one), log.size_of(one)) for one in log.listed(0, base.index)}
+    if not known.keys() <= set(keys.values()):
+        known.clear()  # after pruning, a slow member can upload other entries under the same name
+    unread = [index for index, key in keys.items() if key not in known]
+    read = partial(archive.read_header, catalog.id)
+    with closing(ReadAhead(read, unread if archive.store.is_remote else ())) as ahead:
+        for index in unread:
+            if should_stop():
+                return {}
+            with suppress(DamagedError):
+                known[keys[index]] = ahead.get(index).last_index
+    return {index: known[key] for index, key in keys.items() if key in known}
 
 
 def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
-    catalog.last_header()
+    catalog.log.last_header()
     for error in catalog.problems.values():
         if isinstance(error, NewerFormatError):
             raise error
     catalog.archive.check_base(base)
 
 
-def _files_before(catalog: TimelineCatalog, base: BaseManifest, segments: Sequence[int]) -> Iterator[str]:
+def _files_before(catalog: TimelineCatalog, base: BaseManifest, first_kept: int) -> Iterator[str]:
     """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
@@ -119,13 +130,8 @@ def _files_before(catalog: TimelineCatalog, base: BaseManifest, segments: Sequen
         for found in filter(None, map(pattern.fullmatch, listed)):
             if int(found[1]) < base.index:
                 yield f"{bases}/{found[0]}"
-    # Also keep the last segment that begins at or before the base: it holds the marks around the base. In an
-    # idle cluster it is also the end of the archived log, which members compare with their own logs.
-    first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
-    # If segments overlap, an earlier one can have the only copy of some entries, or be the one that the
-    # next segment is linked to.
-    first_kept = min([first_kept, *(one.first_index for one in catalog.all_covering(base.index))])
-    for index in segments:
+    # A segment that was uploaded after the listing may reach beyond the base, so it is not deleted.
+    for index in catalog.segments:
         if index < first_kept:
             yield names.segment_name(catalog.id, index)
     for found in list(filter(None, map(names.TEMPORARY.fullmatch, store.files(log)))):

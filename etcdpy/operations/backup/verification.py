@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.backup import names
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.comparison import Summary, summarize
@@ -15,9 +14,9 @@ from etcdpy.operations.backup.replay import apply_segment
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.operations.backup.bases import ShowProgress
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest
+    from etcdpy.operations.backup.progress import ShowProgress
     from etcdpy.server.core.state import State
 
 
@@ -54,7 +53,7 @@ class _Verification:
 
     def run(self) -> Report:
         timeline, report = self._timeline, self._report
-        timeline.search_forks()
+        timeline.log.scan()
         expected: Summary | None = None
         bases = list(timeline.bases)
         for base, following in zip(bases, [*bases[1:], None], strict=False):
@@ -63,8 +62,7 @@ class _Verification:
             for first_index in sorted(self._unread):
                 self._check_segment(first_index)
                 shown.advance(1)
-        with self._progress("Checking the headers", len(timeline.segments), in_bytes=False) as shown:
-            timeline.check_headers(lambda: shown.advance(1))
+        timeline.check_headers()
         report.problems += [str(error) for error in timeline.problems.values() if not self._is_pruned(error)]
         if self._key_error is not None:
             report.problems.append(f"only digests could be checked, because {self._key_error}")
@@ -101,7 +99,7 @@ class _Verification:
         try:
             with self._progress("Replaying the log", last_index - first_index, in_bytes=False) as shown:
                 replayer = Replayer(state)
-                for header, entries in timeline.entries(first_index, last_index):
+                for header, entries in timeline.log.entries(first_index, last_index):
                     apply_segment(replayer, header, entries)
                     self._unread.discard(header.first_index)
                     self._report.entries += len(entries)
@@ -134,7 +132,7 @@ class _Verification:
         except DamagedError as error:
             timeline.exclude(error)
         except NewerFormatError as error:
-            timeline.problems.setdefault(names.segment_name(timeline.id, first_index), error)
+            timeline.log.exclude(first_index, error)
 
     def _is_pruned(self, error: Exception) -> bool:
         """Return whether a missing file precedes the oldest base, and so was pruned during the check."""

@@ -68,7 +68,7 @@ def read_moment(catalog, **moment):
     """Read all files of a moment. Return the index of its base and the entries behind it."""
     choice = catalog.choose(**moment)
     catalog.archive.read_base(choice.base, lambda _: None)
-    batches = catalog.entries(choice.base.index, choice.last_index)
+    batches = catalog.log.entries(choice.base.index, choice.last_index)
     return choice.base.index, [entry for _, entries in batches for entry in entries]
 
 

@@ -30,7 +30,7 @@ def assert_complete(cluster):
     timeline = cluster.timeline()
     (span,) = timeline.spans()
     assert span.last.revision == cluster.revision()
-    headers = [timeline.header(index) for index in timeline.segments]
+    headers = [timeline.log.header(index) for index in timeline.segments]
     assert all(one.last_index + 1 == other.first_index for one, other in pairwise(headers))
     cluster.backups.check_files(timeline)
 
@@ -336,9 +336,13 @@ def test_a_member_links_its_next_segment_to_the_one_that_has_replaced_its_last()
     cluster.write(8.0)
     cluster.settle()
     timeline = cluster.timeline()
-    archive, last = timeline.archive, timeline.last_header()
-    ((_, entries),) = timeline.entries(last.first_index - 1, last.last_index)
-    header, revision, middle = timeline.covering(last.first_index - 1), last.revision_before, last.marks[0]
+    archive, last = timeline.archive, timeline.log.last_header()
+    ((_, entries),) = timeline.log.entries(last.first_index - 1, last.last_index)
+    header, revision, middle = (
+        timeline.log.covering(last.first_index - 1),
+        last.revision_before,
+        last.marks[0],
+    )
     archive.store.delete(last.name)
     count = middle.index + 1 - last.first_index
     for part, marks in ((entries[:count], [middle]), (entries[count:], last.marks[1:])):
@@ -349,7 +353,7 @@ def test_a_member_links_its_next_segment_to_the_one_that_has_replaced_its_last()
         revision = header.revision_after
     cluster.write(2.0)
     cluster.settle()
-    assert cluster.timeline().header(last.last_index + 1).previous_digest == header.digest
+    assert cluster.timeline().log.header(last.last_index + 1).previous_digest == header.digest
     assert_complete(cluster)
 
 
@@ -426,7 +430,7 @@ def test_only_the_flag_shortens_the_retention_of_an_archive(is_flag_set):
     cluster.write(12.0, pause_s=1.0)
     timeline = cluster.timeline()
     assert (timeline.spans()[0].first.revision > 2) == is_flag_set
-    assert timeline.last_header().retention_s == (6 if is_flag_set else 1000)
+    assert timeline.log.last_header().retention_s == (6 if is_flag_set else 1000)
     assert [cluster.archiver(one).lacks_retention for one in others] == [not is_flag_set] * 2
 
 
@@ -555,5 +559,5 @@ def test_batches_of_a_long_burst_share_marks_but_its_end_is_exact():
     cluster.settle()
     assert_complete(cluster)
     timeline = cluster.timeline()
-    assert sum(len(timeline.header(index).marks) for index in timeline.segments) < 200
+    assert sum(len(timeline.log.header(index).marks) for index in timeline.segments) < 200
     assert timeline.choose(time_ns=int((EPOCH_S + at + 0.003) * 1e9)).revision == revision

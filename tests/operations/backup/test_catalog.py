@@ -13,7 +13,6 @@ from etcdpy.operations.backup.documents import encode_document
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.memory_store import MemoryStore
-from etcdpy.operations.backup.overlaps import TAIL_SEGMENTS
 from etcdpy.operations.backup.retention import Retention, prune
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
@@ -142,7 +141,7 @@ def test_segments_that_overlap_behind_a_gap_are_read_once(history):
     history.segment(101, 110)
     catalog = history.catalog()
     assert ranges(catalog) == [(5, 110)]
-    assert [one for _, batch in catalog.entries(5, 110) for one in batch] == history.entries(6, 110)
+    assert [one for _, batch in catalog.log.entries(5, 110) for one in batch] == history.entries(6, 110)
     assert read_moment(catalog) == (80, history.entries(81, 110))
 
 
@@ -204,9 +203,7 @@ def test_an_empty_place_and_a_url_that_is_too_long_are_named(tmp_path):
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize(("tail", "reads_max"), [(1, 160), (TAIL_SEGMENTS, 160 + TAIL_SEGMENTS)])
-def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch, tail, reads_max):
-    monkeypatch.setattr("etcdpy.operations.backup.overlaps.TAIL_SEGMENTS", tail)
+def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch):
     monkeypatch.setattr(catalog_module, "CHECKED_LOCAL_MAX", 0)
     count, history = sized(1_000, 120_000), History()
     for index in range(1, count, count // 7 + 1):
@@ -217,7 +214,7 @@ def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch, tail, 
     assert ranges(catalog) == [(1, count)]
     assert catalog.choose(revision=count // 3).revision == count // 3
     assert catalog.choose(time_ns=count // 2 * SECOND).revision == count // 2
-    assert history.store.counts["read"] < reads_max
+    assert history.store.counts["read"] < 160
 
 
 # ---- pruning

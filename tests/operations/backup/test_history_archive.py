@@ -68,7 +68,7 @@ def put_and_archive(scene, url, **pairs):
     revision = scene.put(**pairs)
     wait_until_archived(url, revision)
     timeline = Catalog(Archive(open_store(url))).timelines[-1]
-    headers = map(timeline.header, timeline.segments)
+    headers = map(timeline.log.header, timeline.segments)
     return revision, next((one.name for one in headers if one.revision_after == revision), None)
 
 

@@ -5,21 +5,15 @@ from itertools import pairwise
 
 import pytest
 
-from etcdpy.operations.backup import documents, names, overlaps
+from etcdpy.operations.backup import documents, names
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.catalog import Catalog
-from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
+from etcdpy.operations.backup.errors import BackupError, DamagedError, NewerFormatError, NotRestorableError
 from etcdpy.operations.backup.format import Gap, Mark
-from etcdpy.operations.backup.overlaps import TAIL_SEGMENTS
+from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, newest, ranges, read_moment
-
-
-@pytest.fixture(autouse=True)
-def short_tail(monkeypatch):
-    """These logs are so short that the search of the tail would hide a failure of all other searches."""
-    monkeypatch.setattr(overlaps, "TAIL_SEGMENTS", 1)
 
 
 def forked(short_segments=20, marks=None, *, records_gap=True):
@@ -57,12 +51,14 @@ def test_the_log_may_be_linked_to_a_long_segment():
     assert newest(history) == 90
 
 
-def test_a_damaged_long_segment_ends_the_log():
+def test_a_damaged_long_segment_is_not_replaced_by_an_older_state():
     history = forked()
     catalog = history.catalog()
     assert catalog.choose().last_index == 80
     catalog.exclude(DamagedError(names.segment_name(history.id, 36), "is damaged"))
-    assert catalog.choose().last_index == 65
+    with pytest.raises(NotRestorableError, match="36 is damaged"):
+        catalog.choose()
+    assert catalog.choose(revision=65).last_index == 65
 
 
 def test_a_long_segment_is_found_although_the_base_of_the_gap_is_damaged():
@@ -119,11 +115,12 @@ def test_a_long_segment_of_pruned_entries_is_found():
     assert newest(history) == 80
 
 
-def test_pruning_keeps_the_base_that_leads_to_a_long_segment_until_a_later_base_replaces_it():
+def test_pruning_keeps_a_long_segment_until_a_later_base_replaces_it():
     history = forked()
     history.base(60)
     assert prune(history.archive, history.id, back_to(62))
-    assert (ranges(history.catalog()), newest(history)) == ([(45, 80)], 80)
+    assert (ranges(history.catalog()), newest(history)) == ([(60, 80)], 80)
+    assert look(history.archive, Survey.of_new(history.timeline), lists=True).end.index == 80
     history.log(81, 100)
     history.base(95)
     assert prune(history.archive, history.id, back_to(97))
@@ -143,12 +140,12 @@ def test_interrupted_pruning_hides_no_long_segment_after_the_kept_base(deletions
     assert newest(history) == 120
 
 
-def test_nothing_is_pruned_if_the_oldest_base_is_damaged_and_leads_to_a_long_segment():
+def test_a_long_segment_is_kept_if_the_oldest_base_is_damaged():
     history = forked()
     history.base(60)
     prune(history.archive, history.id, back_to(62))
     history.store.contents[names.manifest_name(history.id, 45)] = b"x"
-    assert prune(history.archive, history.id, back_to(62)) == 0
+    assert prune(history.archive, history.id, back_to(62))
     assert newest(history) == 80
 
 
@@ -225,7 +222,8 @@ def test_a_branch_is_listed_restored_and_kept_however_far_after_a_lost_segment_i
     catalog = history.catalog()
     catalog.check_sizes()
     assert (ranges(catalog)[-1], newest(history)) == ((45, 100), 100)
-    assert Catalog(history.archive).choose_timeline().newest().index == 100
+    timeline = Catalog(history.archive).choose_timeline()
+    assert (timeline.choose(revision=99).last_index, timeline.highest_revision()) == (100, 100)
     assert prune(history.archive, history.id, back_to(base + 2))
     assert newest(history) == 100
 
@@ -287,9 +285,43 @@ def without_the_base_of_the_fork():
     return history
 
 
-def test_a_long_segment_near_the_end_is_restored_although_no_base_shows_the_fork(monkeypatch):
-    monkeypatch.setattr(overlaps, "TAIL_SEGMENTS", TAIL_SEGMENTS)
+def test_a_long_segment_near_the_end_is_restored_although_no_base_shows_the_fork():
     assert newest(without_the_base_of_the_fork()) == 80
+
+
+def far_overlap():
+    """No base is near the long segment, and hundreds of others begin inside it."""
+    history = History()
+    history.base(5)
+    history.log(6, 605, 2)
+    history.base(500)
+    history.segment(101, 700)
+    return history
+
+
+def test_a_long_segment_far_from_the_bases_and_the_end_is_restored():
+    history = far_overlap()
+    late = Moment(time_ns=800 * SECOND, cluster_revision=700)
+    for moment in (Moment(), Moment(revision=700), Moment(index=700), Moment(time_ns=800 * SECOND), late):
+        assert choose_files(history.catalog(), moment).last_index == 700
+
+
+def test_a_member_that_stops_cancels_its_scan():
+    history = far_overlap()
+    history.base(650)
+    history.segment(701, 710)
+    survey, counts = look(history.archive, Survey.of_new(history.timeline), lists=True), history.store.counts
+    counts.clear()
+    with pytest.raises(BackupError, match="cancelled"):
+        Checks(history.archive, 100, 1 << 20, lambda: counts["read"] > 50).run(survey)
+    assert counts["read"] < 100
+
+
+def test_segments_that_are_pruned_after_the_listing_cause_no_warning():
+    history = far_overlap()
+    catalog = history.catalog()
+    assert prune(history.archive, history.id, back_to(502))
+    assert (catalog.choose().last_index, catalog.problems) == (700, {})
 
 
 def test_pruning_keeps_a_long_segment_although_no_base_shows_the_fork():
@@ -351,7 +383,16 @@ def test_a_hole_before_a_base_without_a_record_is_a_gap_only_if_the_log_was_resu
     assert history.catalog().spans()[0].end_reason.startswith("a gap") == is_resumed
 
 
-def test_a_log_without_a_fork_is_not_read_through():
+@pytest.mark.parametrize(
+    "moment",
+    [
+        Moment(revision=1000),
+        Moment(index=1000),
+        Moment(time_ns=1000 * SECOND),
+        Moment(time_ns=2000 * SECOND, cluster_revision=1000),
+    ],
+)
+def test_a_log_that_reaches_a_named_point_is_not_read_through(moment):
     history = History()
     history.base(5)
     history.log(6, 1000, 1)
@@ -359,7 +400,7 @@ def test_a_log_without_a_fork_is_not_read_through():
     history.base(600)
     prune(history.archive, history.id, back_to(301))
     history.store.counts.clear()
-    assert history.catalog().choose().last_index == 1000
+    assert choose_files(history.catalog(), moment).last_index == 1000
     assert history.store.counts["read"] < 20
 
 

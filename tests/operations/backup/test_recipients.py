@@ -34,7 +34,7 @@ def start(monkeypatch):
 
 
 def recipients_of_the_last_segment(cluster):
-    return cluster.timeline().last_header().recipients
+    return cluster.timeline().log.last_header().recipients
 
 
 def test_a_member_warns_once_before_it_takes_over_with_another_recipient(start, warnings):

@@ -12,9 +12,9 @@ from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.errors import StoreError, UnavailableError
 from etcdpy.operations.backup.format import Gap
-from etcdpy.operations.backup.overlaps import UNAVAILABLE_FILES_MAX
 from etcdpy.operations.backup.retention import prune
 from etcdpy.operations.backup.retrying_store import RetryingStore
+from etcdpy.operations.backup.scan import TIMEOUTS_MAX
 from tests.operations.backup.archives import History, back_to, newest, ranges
 
 # A directory store raises the first for a wrong permission, and the second for a bad disk block.
@@ -121,7 +121,7 @@ def test_a_member_reports_no_damage_because_a_long_segment_is_refused(refused, k
 @each_error
 def test_without_a_fork_the_newest_state_is_restored_whichever_old_segment_is_refused(kind):
     history = long_log()
-    for name in segment_names(history, *history.catalog().listed(0, 500)):
+    for name in segment_names(history, *history.catalog().log.listed(0, 500)):
         attempts = refuse(history, [name], kind)
         assert newest(history) == 600
         assert attempts[name] == 1, "each attempt of a command lasts until its timeout"
@@ -130,7 +130,7 @@ def test_without_a_fork_the_newest_state_is_restored_whichever_old_segment_is_re
 @each_error
 def test_a_restore_that_needs_a_refused_segment_fails(kind):
     history = long_log()
-    for name in segment_names(history, *history.catalog().listed(555, 600)):
+    for name in segment_names(history, *history.catalog().log.listed(555, 600)):
         refuse(history, [name], kind)
         with pytest.raises(StoreError, match=name):
             newest(history)
@@ -153,7 +153,7 @@ def test_a_restore_waits_for_only_a_few_old_segments_on_a_failing_disk():
     attempts = refuse(history, segment_names(history, *range(46, 190, 10)), UnavailableError)
     catalog = TimelineCatalog(Archive(RetryingStore(history.store, retry_s=1e-9)), history.id)
     assert catalog.choose().last_index == 600
-    assert len(attempts) == UNAVAILABLE_FILES_MAX
+    assert len(attempts) == TIMEOUTS_MAX
     assert ["gave up" in str(one) for one in catalog.problems.values()] == [True]
 
 
@@ -218,15 +218,46 @@ def test_a_refused_long_segment_is_neither_passed_over_nor_pruned(has_base, kind
 
 
 @pytest.mark.parametrize("needed", [215, 355])
-def test_pruning_past_a_gap_deletes_nothing_until_it_has_read_every_header(needed):
+def test_pruning_past_a_gap_deletes_nothing_until_it_has_read_every_older_header(needed):
     history = long_log(has_gap=True)
-    for name in segment_names(history, *history.catalog().segments):
+    for name in segment_names(history, *history.catalog().log.listed(0, needed)):
         refuse(history, [name])
         with pytest.raises(StoreError, match=name):
             prune(history.archive, history.id, back_to(needed + 2))
     assert history.store.counts["delete"] == 0
     history.store.before = None
     assert prune(history.archive, history.id, back_to(needed + 2))
+
+
+def test_pruning_does_not_read_the_headers_again_after_a_failure():
+    history, known = long_log(), {}
+    refuse(history, segment_names(history, 336))
+    with pytest.raises(StoreError):
+        prune(history.archive, history.id, back_to(357), known_ends=known)
+    refuse(history, segment_names(history, *range(6, 336, 10)))
+    assert prune(history.archive, history.id, back_to(357), known_ends=known)
+    assert (history.catalog().segments[0], known) == (346, {})
+
+
+def test_pruning_forgets_the_headers_once_another_member_has_pruned():
+    history, known = long_log(), {}
+    refuse(history, segment_names(history, 336))
+    with pytest.raises(StoreError):
+        prune(history.archive, history.id, back_to(357), known_ends=known)
+    history.store.before = None
+    prune(history.archive, history.id, back_to(32))
+    name = history.segment(6, 700).name
+    known[name, len(history.store.contents[name])] = 15  # as if the pruned file had had the same size
+    prune(history.archive, history.id, back_to(357), known_ends=known)
+    assert newest(history) == 700
+
+
+def test_an_outage_ends_the_scan_and_the_restore():
+    history = long_log()
+    attempts = refuse(history, segment_names(history, *history.catalog().segments), UnavailableError)
+    with pytest.raises(UnavailableError):
+        newest(history)
+    assert attempts.total() == TIMEOUTS_MAX
 
 
 @pytest.mark.parametrize("failing_read", [1, 2, 3])

@@ -31,10 +31,12 @@ def quick_retries(tmp_path, monkeypatch):
 def server(recording, tmp_path):
     root = tmp_path / "archive"
     recording.write(root, until="leases")
-    with serving(
-        {str(one.relative_to(root)): one.read_bytes() for one in root.rglob("*") if one.is_file()}
-    ) as one:
+    with serving(files_in(root)) as one:
         yield one
+
+
+def files_in(root):
+    return {str(one.relative_to(root)): one.read_bytes() for one in root.rglob("*") if one.is_file()}
 
 
 def test_a_restore_retries_each_request(server, recording):
@@ -54,7 +56,9 @@ def test_a_restore_gives_up_after_the_stated_time_or_when_it_is_refused(server, 
     assert not (tmp_path / "new").exists()
 
 
-def test_a_restore_does_not_call_a_segment_unused_because_its_first_read_failed(server):
+def test_a_restore_does_not_call_a_segment_unused_because_its_first_read_failed(server, recording, tmp_path):
+    recording.write(tmp_path / "with later bases")
+    server.files = files_in(tmp_path / "with later bases")
     first = min(name for name in server.files if "/log/" in name)
     statuses = [403]
     server.before = lambda name: statuses.pop() if name.endswith(first) and statuses else None

@@ -106,6 +106,12 @@ def test_list_checks_sizes_also_in_a_long_log(url, points, monkeypatch):
         assert ("is missing" in output, "is truncated" in output) == (True, True)
 
 
+def test_the_commands_for_several_members_come_with_the_warnings_of_the_scan(url, points):
+    segment_after(points["start"]).write_bytes(b"")
+    done = run_utl("backup", "restore", url, "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2")
+    assert f"{segment_after(points['start']).name} is empty" in done.output
+
+
 def test_an_oversized_segment_is_not_read_to_its_end(url, points):
     os.truncate(max(Path("archive", TIMELINE, "log").iterdir()), 1 << 40)
     assert "it is longer than it was written" in refused("verify", url)

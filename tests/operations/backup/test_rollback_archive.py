@@ -213,3 +213,15 @@ def test_writes_during_the_replay_are_left_alone(start, candidate, tmp_path, mon
         "reverted": "good",
         "kept": "good",
     }
+
+
+def test_rollback_and_history_do_not_scan_an_intact_archive(start, candidate, tmp_path, monkeypatch):
+    url = (tmp_path / "archive").as_uri()
+    scene = start(Server(candidate, tmp_path, (*QUICK, OFTEN, f"--backup-url={url}")))
+    wait_until_archived(url, 1)
+    first = scene.put(a="1")
+    wait_until_archived(url, scene.put(a="2"))
+    monkeypatch.setattr("etcdpy.operations.backup.log.scan_headers", lambda *_: pytest.fail("a scan"))
+    for target in (f"--to-rev={first}", "--to-time=0s"):
+        scene.run(*scene.command(target, f"--from-backup={url}", "--dry-run"))
+    scene.run(f"--endpoints={scene.endpoint}", *PATIENT, "history", "/app/a", f"--from-backup={url}")

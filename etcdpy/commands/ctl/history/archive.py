@@ -55,7 +55,7 @@ def _wait_for_revision(history: History, options: Options, revision: int) -> Tim
     deadline = time.monotonic() + rollback_archive.UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
-            timeline = rollback_archive.choose_timeline(history, Catalog(archive), timeline_id)
+            timeline = rollback_archive.choose_timeline(history, Catalog(archive, Progress), timeline_id)
             if _end_of(timeline).revision >= revision or time.monotonic() >= deadline:
                 return timeline
             time.sleep(rollback_archive.UPLOAD_POLL_S)
@@ -65,7 +65,7 @@ def _end_of(timeline: TimelineCatalog) -> Mark:
     """Return the end of the log. A later base counts only after a gap, as the log will otherwise reach it."""
     if not timeline.bases:
         raise NotRestorableError(timeline.describe())
-    header = timeline.last_header()
+    header = timeline.log.last_header()
     marks = [timeline.bases[0].mark, *(base.mark for base in timeline.bases if base.gap is not None)]
     return max([*marks, *(header.marks[-1:] if header else ())], key=lambda mark: mark.index)
 
@@ -146,7 +146,7 @@ class _Search:
         with replay_changes(self._timeline, base, self._history.selection.contains, Progress) as replay:
             try:
                 with Progress(label, end.index - base.index, in_bytes=False) as progress:
-                    for header, entries in self._timeline.entries(base.index, end.index):
+                    for header, entries in self._timeline.log.entries(base.index, end.index):
                         changes = NewestChanges(self._limit)
                         replay.apply(header, entries, partial(self._collect, changes))
                         rows.extend(reversed(changes.rows()))

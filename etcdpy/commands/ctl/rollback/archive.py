@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.operations.backup.format import Mark
     from etcdpy.operations.backup.replay import Replay
     from etcdpy.state.mvcc import Store
 
@@ -52,7 +54,9 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
             moment = Moment(time_ns=read_time(options, "to-time"))
         else:
             moment = Moment(revision=options.number("to-rev"))
-        timeline = _find_moment(history, connect_archive(options), unwrap(options.text("timeline")), moment)
+        archive, current = connect_archive(options), history.header().revision
+        moment = replace(moment, cluster_revision=current)
+        timeline = _find_moment(history, archive, unwrap(options.text("timeline")), moment, current)
         with refusing_other_history(timeline):
             is_confirmed = _check_end(history, timeline, choose_files(timeline, moment).revision)
             with _replayed(timeline, moment) as replay:
@@ -97,29 +101,41 @@ def require_named(timeline: TimelineCatalog, options: Options) -> None:
         raise NotRestorableError(f"{UNCONFIRMED} To use it anyway, pass --timeline={timeline.id}")
 
 
-def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
+def _find_moment(
+    history: History, archive: Archive, timeline_id: str, moment: Moment, current: int
+) -> TimelineCatalog:
     """Return the timeline that contains `moment`.
 
     If the cluster is ahead of the archive, wait up to `UPLOAD_WAIT_S` for the archive to catch up. It needs
     to contain `moment`, and to end at a revision that the cluster still has, so that the two can be compared.
     """
-    current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
+    deadline = time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
-            timeline = choose_timeline(history, Catalog(archive), timeline_id)
+            timeline = choose_timeline(history, Catalog(archive, Progress), timeline_id)
             end = timeline.newest()
             if end is None or end.revision >= current:
                 return timeline
-            has_moment = end.revision >= (moment.revision or 0) and end.time_ns >= (moment.time_ns or 0)
             is_late = time.monotonic() >= deadline
-            if has_moment and (is_late or history.has(end.revision)):
+            if _is_at_or_after(end, moment) and (is_late or history.has(end.revision)):
                 return timeline
             if is_late:
-                raise NotRestorableError(
-                    f"the archive ends before that moment, and the cluster is at revision {current}; "
-                    f"`etcdpyctl doctor` shows whether the backup works\n{timeline.describe()}"
-                )
+                break
             time.sleep(UPLOAD_POLL_S)
+    timeline.log.scan()  # an overlapping segment may end later
+    end = timeline.newest() or end
+    if end.revision < current and not _is_at_or_after(end, moment):
+        raise NotRestorableError(
+            f"the archive ends before that moment, and the cluster is at revision {current}; "
+            f"`etcdpyctl doctor` shows whether the backup works\n{timeline.describe()}"
+        )
+    with refusing_other_history(timeline):
+        check_position(history, timeline)
+    return timeline
+
+
+def _is_at_or_after(mark: Mark, moment: Moment) -> bool:
+    return mark.revision >= (moment.revision or 0) and mark.time_ns >= (moment.time_ns or 0)
 
 
 def choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
@@ -152,7 +168,7 @@ def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool
     if end is None or end.revision == target:
         return False
     # Ignore later files that are unreadable or encrypted with another key. The target does not need them.
-    with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment()) as replay:
+    with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment(index=end.index)) as replay:
         return check_keys(history, partial(read_range, replay.store), replay.revision)
     return False
 

@@ -30,7 +30,7 @@ def open_catalog(url: str, options: Options) -> Catalog:
     store = RetryingStore(open_store(url), options.seconds("retry-timeout"))
     archive = Archive(store, identities=Identities.from_files(map(Path, files)))
     with Progress("Listing the archive", in_bytes=False):
-        return Catalog(archive)
+        return Catalog(archive, Progress)
 
 
 def read_timeline_id(options: Options) -> str | None:

@@ -27,10 +27,9 @@ COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time
 def list_archive(arguments: Sequence[str], options: Options) -> None:
     """Print the timelines, oldest first, with the revisions and times that can be restored."""
     catalog = open_catalog(arguments[0], options)
-    with Progress("Reading the headers", in_bytes=False):
-        for timeline in _all_timelines(catalog):
-            timeline.check_sizes()
-        listed = [(timeline, timeline.spans()) for timeline in catalog.timelines]
+    for timeline in _all_timelines(catalog):
+        timeline.check_sizes()
+    listed = [(timeline, timeline.spans()) for timeline in catalog.timelines]
     if options.text("write-out") == "table":
         rows = [row for timeline, spans in listed for row in _rows(timeline, spans)]
         lines = table_text(COLUMNS, rows).splitlines()

@@ -42,7 +42,7 @@ class Outcome:
 def recipients_of(replay: Replay) -> tuple[str, ...]:
     """Return the most recent encryption recipients (public keys) of the replayed timeline."""
     timeline = replay.timeline
-    files = (timeline.last_header(), *reversed(timeline.bases))
+    files = (timeline.log.last_header(), *reversed(timeline.bases))
     return next((file.recipients for file in files if file is not None and file.recipients), ())
 
 
@@ -116,7 +116,7 @@ def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     timeline, alarms, end = replay.timeline, replay.state.alarms, replay.timeline.newest()
     for one in catalog.timelines:
         for error in one.problems.values():
-            # After a store error, a later read of the same file may have succeeded.
+            # After a store error, another read of the same file may have succeeded.
             yield str(error) if isinstance(error, StoreError) else f"{error}; it was not used"
     yield from replay.time_warnings
     if replay.mark.is_approximate:

@@ -107,7 +107,8 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
     commands = _commands(url, options, timeline, choice.revision, index, bump)
     fields = {"timeline": timeline.id, "revision": choice.revision, "index": index, "bump_revision": bump}
     time = "" if choice.mark is None else f", of {time_text(choice.mark.time_ns)}"
-    warnings = list(choice.time_warnings())
+    # The printed commands name their point, so they may not come across the unreadable files.
+    warnings = [*map(str, timeline.problems.values()), *choice.time_warnings()]
     lines = [f"# revision {choice.revision} of timeline {timeline.id}{time}"]
     lines += [*(f"# Warning: {warning}" for warning in warnings), *commands.values()]
     write_result(options, fields | {"warnings": warnings, "commands": commands}, lines)
@@ -150,7 +151,7 @@ def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: b
 def _notes(replay: Replay) -> list[tuple[bytes, bytes]]:
     """Return the rows that record the parent timeline, its encryption and its retention."""
     timeline = replay.timeline
-    retention_s = recorded_retention_s(timeline.last_header(), timeline.bases[-1])
+    retention_s = recorded_retention_s(timeline.log.last_header(), timeline.bases[-1])
     origin, settings = Origin(timeline.id, replay.index), Settings(bool(recipients_of(replay)), retention_s)
     return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 

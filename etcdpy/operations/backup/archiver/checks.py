@@ -56,7 +56,7 @@ class Checks:
             if base != self._base:
                 self._base, self._checked_index = base, base.index
                 self._begin_pass(base, last_index)
-            catalog = TimelineCatalog(archive, timeline_id)
+            catalog = TimelineCatalog(archive, timeline_id, should_stop=self._should_stop)
             self._check_log(catalog, base, last_index)
             self._read_contents(catalog, base, last_index)
         except DamagedError as error:
@@ -69,7 +69,7 @@ class Checks:
     def _check_log(self, catalog: TimelineCatalog, base: BaseManifest, last_index: int) -> None:
         """Compare the listing with the headers. Skip checked segments whose listing is unchanged."""
         is_unchanged = _digest(catalog, base.index, self._checked_index) == self._listing_digest
-        for _ in catalog.headers(self._checked_index if is_unchanged else base.index, last_index):
+        for _ in catalog.log.headers(self._checked_index if is_unchanged else base.index, last_index):
             if self._should_stop():
                 raise BackupError("the check was cancelled")
         self._checked_index, self._listing_digest = last_index, _digest(catalog, base.index, last_index)
@@ -97,14 +97,17 @@ class Checks:
         return size
 
     def _read_segment(self, catalog: TimelineCatalog) -> int:
-        first_index = catalog.segment_with(self._read_index + 1)
+        first_index = catalog.log.segment_with(self._read_index + 1)
         self._read_index = self._archive.check_segment(catalog.id, first_index)[0].last_index
-        return catalog.size_of(first_index)
+        return catalog.log.size_of(first_index)
 
 
 def _digest(catalog: TimelineCatalog, after_index: int, last_index: int) -> bytes:
     """Return a digest of the names and sizes of the segments that may hold a range of entries."""
     digest = hashlib.sha256()
-    for first_index in (*catalog.listed(0, after_index)[-1:], *catalog.listed(after_index, last_index)):
-        digest.update(b"%d %d\n" % (first_index, catalog.size_of(first_index)))
+    for first_index in (
+        *catalog.log.listed(0, after_index)[-1:],
+        *catalog.log.listed(after_index, last_index),
+    ):
+        digest.update(b"%d %d\n" % (first_index, catalog.log.size_of(first_index)))
     return digest.digest()

@@ -214,7 +214,7 @@ def _ending_last(archive: Archive, header: SegmentHeader) -> SegmentHeader:
     reason to stop uploading, and a member that has followed the log need not search.
     """
     try:
-        longest = TimelineCatalog(archive, header.timeline).last_header()
+        longest = TimelineCatalog(archive, header.timeline).log.last_header()
     except StoreError:
         return header
     return longest if longest is not None and longest.last_index > header.last_index else header

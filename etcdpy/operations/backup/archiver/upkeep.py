@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.errors import BackupError, DamagedError
-from etcdpy.operations.backup.retention import Retention, prune
+from etcdpy.operations.backup.retention import KnownEnds, Retention, prune
 from etcdpy.server.apply.alarms import CORRUPT
 from etcdpy.server.runtime import NS_PER_S
 
@@ -67,6 +67,7 @@ class Upkeep:
         self._retry_s = 0.0
         self._needs_new_index = False  # a damaged manifest may occupy the name of the last attempt
         self._pruned_base = ""  # name of the newest base, if nothing can be pruned until the next base
+        self._known_ends: KnownEnds = {}
         # Totals over the segments that this member has seen, for the average size of an entry.
         self._entries = self._entry_bytes = 0
         self._other_settings_index = 0
@@ -211,7 +212,12 @@ class Upkeep:
         retention = Retention(self._trusted_ns(), length_ns, pause_ns_max)
         try:
             files = await environment.in_thread(
-                prune, environment.archive, newest.timeline, retention, lambda: member.is_stopped
+                prune,
+                environment.archive,
+                newest.timeline,
+                retention,
+                lambda: member.is_stopped,
+                self._known_ends,
             )
         except BackupError as error:
             self._report.pruning_failed(error)

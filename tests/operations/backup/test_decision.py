@@ -1,0 +1,81 @@
+"""The choice of the newest state and of the segments that pruning keeps, as tables without an archive."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy.operations.backup.decision import Refusal, choose_newest, first_kept_segment
+from etcdpy.operations.backup.errors import DamagedError, StoreError
+from etcdpy.operations.backup.format import Gap, Mark
+from etcdpy.operations.backup.log_map import LogMap, Segment
+
+ERRORS = {"!": DamagedError("file", "is damaged"), "?": StoreError("refused")}
+
+
+def parse_log(text):
+    """`6-9` is a segment. `^` marks one without a link, `!` a damaged one, and `?` an undelivered one."""
+    segments, errors = [], {}
+    for word in text.split():
+        first, *last = map(int, word.strip("^!?").split("-"))
+        if last:
+            segments.append(Segment(first, 0, 0, Mark(last[0], 0, 0), "", "" if "^" in word else "linked"))
+        if word[-1] in ERRORS:
+            errors[first] = ERRORS[word[-1]]
+    return LogMap(segments, errors)
+
+
+def parse_base(word):
+    """`^` marks a base that records a gap."""
+    index = int(word.strip("^"))
+    return SimpleNamespace(index=index, mark=Mark(index, 0, 0), gap=Gap(0, "") if "^" in word else None)
+
+
+@pytest.mark.parametrize(
+    ("bases", "log", "expected"),
+    [
+        ("5", "", 5),
+        ("5", "6-9 10-19", 19),
+        ("5 25", "6-9 10-19", 25),
+        ("5 25", "6-90 10-19 20-29", 90),
+        ("5 ^19", "6-9 ^20-29", 29),
+        ("5", "6-9 11-19", Refusal(10)),
+        # Damage
+        ("5", "6-9 10!", Refusal(10)),
+        ("5 12", "6-9 10! 20-29", Refusal(10)),
+        ("5 12", "6! 10-19 30-39", Refusal(20)),
+        ("5 12", "6! 10-19", 19),
+        ("5 12", "6-19! 10-19", 19),
+        ("5 12", "6-20! 10-19", Refusal(6)),
+        ("5", "6-15 8-19 10! 16-29", 29),
+        # Errors of the store
+        ("5 25", "6? 10? 20-29", 29),
+        ("5 25", "6-9 10? 20-29", 29),
+        ("5 ^9 25", "6-7 10? 20-29", 29),
+        ("5 ^20", "6-9 10? 20-29", 29),
+        ("9 25", "6? 10-29", 29),
+        ("5 25", "6? 10-29 40-49", Refusal(30)),
+        ("5 25", "6? ^10-29 30!", Refusal(30)),
+        ("5 25", "6-9 10?", Refusal(10)),
+        ("5 10", "6-9 10?", Refusal(10)),
+        ("5 25", "6-9 10? ^20-29", Refusal(10)),
+        ("5 25", "6-19 10? 20-29", Refusal(10)),
+        ("5 ^14 25", "6-9 10? 15? 20-29", Refusal(10)),
+        ("20", "10? 20-29", Refusal(10)),
+        ("8 25", "10? 20-29", Refusal(10)),
+    ],
+    ids=str,
+)
+def test_the_newest_state(bases, log, expected):
+    bases, log = list(map(parse_base, bases.split())), parse_log(log)
+    listed = [bases[-1].index, *log.errors, *(one.first_index for one in log.segments)]
+    choice = choose_newest(bases, log, max(listed))
+    assert (choice if isinstance(choice, Refusal) else choice.last_index) == expected
+
+
+@pytest.mark.parametrize(
+    ("last_indexes", "expected"),
+    [({}, 0), ({1: 4, 5: 9}, 5), ({1: 19, 5: 25}, 5), ({1: 20, 5: 25}, 1), ({1: 4, 5: 90, 7: 9}, 5)],
+    ids=str,
+)
+def test_the_first_segment_that_is_kept_for_a_base(last_indexes, expected):
+    assert first_kept_segment(last_indexes, 20) == expected
