@@ -5,6 +5,9 @@ from itertools import pairwise
 
 import pytest
 
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.utl.backup.outcome import safe_revision
+from etcdpy.commands.utl.backup.restore import _check_above
 from etcdpy.operations.backup import documents, names
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
@@ -304,6 +307,15 @@ def test_a_long_segment_far_from_the_bases_and_the_end_is_restored():
     late = Moment(time_ns=800 * SECOND, cluster_revision=700)
     for moment in (Moment(), Moment(revision=700), Moment(index=700), Moment(time_ns=800 * SECOND), late):
         assert choose_files(history.catalog(), moment).last_index == 700
+
+
+def test_a_small_bump_is_compared_with_the_end_of_a_hidden_long_segment():
+    catalog = Catalog(without_the_base_of_the_fork().archive)
+    timeline = catalog.choose_timeline()
+    _check_above(catalog, 60, safe_revision(catalog), [timeline])
+    assert not timeline.log.is_scanned
+    with pytest.raises(CommandError, match="has reached 80"):
+        _check_above(catalog, 60, 80, [timeline])
 
 
 def test_a_member_that_stops_cancels_its_scan():

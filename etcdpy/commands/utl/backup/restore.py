@@ -18,6 +18,7 @@ from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
 from etcdpy.commands.utl.backup.outcome import (
+    REVISION_MARGIN,
     bump_to,
     contents_of,
     describe_replay,
@@ -132,6 +133,8 @@ def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iter
 
 def _check_above(catalog: Catalog, restored: int, revision: int, below: Iterable[TimelineCatalog]) -> None:
     for timeline in below:
+        if 0 < revision - timeline.highest_revision() < REVISION_MARGIN // 2:
+            timeline.log.scan()  # an overlapping segment may end later; the default margin covers that
         if (highest := timeline.highest_revision()) >= revision:
             raise CommandError(
                 f"--bump-revision={revision - restored} gives revision {revision}, but timeline "
