@@ -6,6 +6,8 @@ import re
 import textwrap
 from pathlib import Path
 
+from tests.manual.chaining import find_fault
+
 ROOT = Path(__file__).resolve().parents[2]
 PART = re.compile(
     r"^ *<!-- (?P<comment>.*?)-->\n|^ *```(?P<language>\w*)\n(?P<code>.*?)^ *```$", re.DOTALL | re.MULTILINE
@@ -17,6 +19,7 @@ UNAVAILABLE = ("docker", "kubectl", "systemctl", "journalctl", "pip", "ssh", "sc
 HOST = re.compile(r"(?<![\w.])\d+(?:\.\d+){3}\b|(?<=://)(?:\[[^]]*\]|[a-z][\w.-]*)")
 LOCAL_HOST = re.compile(r"localhost|\[::1\]|(127|10)\.0\.0\.\d+")
 SYSTEM_PATH = re.compile(r"(?<![\w./}])/(?:etc|var|opt|usr|srv|mnt|tmp)/|~/")
+MOVED_DATA_DIRECTORY = re.compile(r"\bmv \S+\.etcd\s")
 FILE_NAME = re.compile(r"(?<![\w.$-])[a-zA-Z_][\w-]*(?:\.[a-z]+)+(?![\w.-])")
 # The data, the backup and the logs of a server. The reader's server writes them too.
 SERVER_FILE = re.compile(
@@ -85,9 +88,14 @@ def _block(language: str, code: str, directive: str, argument: str) -> str:
         if language in ("", "bash", "shell", "console") or directive or OUR_COMMAND.match(code):
             raise BadPage(f"commands need ```sh, and output needs ```text: {code}")
         return ""
+    if fault := find_fault(code):
+        raise BadPage(fault)
+    if found := MOVED_DATA_DIRECTORY.search(code):
+        raise BadPage(f"a data directory may be a mount point, so move its `member`: {found[0]}")
     match directive:
         case "":
-            return f'{{\n{code}}} >"$OUTPUT" 2>&1\nshow_output'
+            # As in the reader's shell, `set -e` has no effect before `||`.
+            return f'{{\n{code}}} >"$OUTPUT" 2>&1 || exit\nshow_output'
         case "exit code":
             return f"block() {{\n{code}}}\nexits_with {int(argument)} block"
         case "repeat":
