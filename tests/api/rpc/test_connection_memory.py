@@ -99,6 +99,7 @@ def test_count_of_http2_covers_the_allocated_memory(load: str) -> None:
             client.write = len  # keep no responses
             client.send(HTTP2_LOADS[load])
             server.clock.advance(0.01)
+        server.port.count_memory()  # as the next tick does
         assert allocated() < 1.4 * server.port.memory.used
 
 

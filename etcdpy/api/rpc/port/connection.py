@@ -55,6 +55,8 @@ CONNECTION_BYTES: Final = 12 * 1024
 ENDED_STREAM_BYTES: Final = 128
 # A tick recounts only connections above this size, which saves its time if thousands are idle.
 RECOUNTED_BYTES_MIN: Final = 8 * 1024
+# If its requests grow by more than this, a connection is counted at once.
+UNCOUNTED_BYTES_MAX: Final = 1 << 20
 
 
 class ServedProtocols(Enum):
@@ -176,9 +178,12 @@ class Connection(asyncio.Protocol):
                 self.schedule_flush()
         else:
             self.flush()
-        self._streams_peak = max(self._streams_peak, engine.open_streams)
-        if self.held_bytes > self.counted_bytes:
-            self._port.memory.check(self)
+        self._streams_peak = max(self._streams_peak, len(engine.sender.streams))
+        port = self._port
+        port.uncounted[self] = None
+        has_grown = grpc is not None and grpc.request_bytes > self.counted_bytes + UNCOUNTED_BYTES_MAX
+        if has_grown or len(port.uncounted) > port.uncounted_max:
+            port.count_memory()
 
     def _continue_next_turn(self) -> None:
         """Pause reading until the next event loop iteration, so that other connections are served."""
@@ -398,6 +403,7 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """End all calls of the connection and remove it from the port."""
         self._port.remove(self)
+        self._port.uncounted.pop(self, None)
         self._port.memory.remove(self)
         if self._engine is not None and self.grpc is not None:
             self._is_in_engine = True

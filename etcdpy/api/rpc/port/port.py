@@ -40,6 +40,9 @@ if TYPE_CHECKING:
 IDLE_CLOSED_MAX: Final = 50
 # After a search has found no idle connection, the next one waits this long per 1,000 connections.
 IDLE_SEARCH_PAUSE_S: Final = 0.02
+# Counting after each read would slow every request. So one connection for each of these parts of the budget
+# may wait for the next tick. Its own limits keep it far smaller.
+BUDGET_PER_UNCOUNTED: Final = 64 << 20
 REQUEST_BYTES_MIN: Final = 128 * 1024
 # Under memory pressure, a connection with less unread data than this stays open: closing it frees too little.
 CLOSED_BYTES_MIN: Final = 256 * 1024
@@ -104,6 +107,7 @@ class Port:
     Attributes:
         connections: all registered connections.
         memory: the memory budget of the connections.
+        uncounted: the connections that were read since their memory was last counted.
         flush_queue: connections with data to write.
         refused: the number of connections rejected because the port was full or closing.
         report: reports slowed and disconnected clients to the operator.
@@ -139,6 +143,8 @@ class Port:
             partial(_report_eviction, self.report),
             router.forget_ended_streams,
         )
+        self.uncounted: dict[Connection, None] = {}
+        self.uncounted_max = limits.connection_bytes_total_max // BUDGET_PER_UNCOUNTED
         self.refused = 0
         self.floods = Work("floods")
         self.paused_s = 0.0
@@ -211,6 +217,13 @@ class Port:
         self.connections.remove(connection)
         self.connections.add(successor)
 
+    def count_memory(self) -> None:
+        """Count the growth of the connections that were read. At the limit, this closes connections."""
+        read, self.uncounted = self.uncounted, {}
+        for connection in read:
+            if connection.held_bytes > connection.counted_bytes:
+                self.memory.check(connection)
+
     def accepts_requests(self, size: int, has_login: bool = False) -> bool:
         """Return whether one connection may hold `size` bytes of unfinished requests.
 
@@ -274,6 +287,7 @@ class Port:
     def tick(self, now: float) -> None:
         """Check the timeouts of all connections and of waiting calls. Called about once a second."""
         shared = self.backpressure
+        self.count_memory()
         anonymous_bytes = 0
         for connection in list(self.connections):
             connection.tick(now)
