@@ -5,6 +5,7 @@ import pytest
 from etcdpy.storage.backend import mapping
 
 
+@pytest.mark.patches
 def test_old_c_library_cannot_lock_and_says_so(tmp_path, monkeypatch):
     monkeypatch.setattr(mapping, "find_mappings", lambda _: [(0, 4096)])
     monkeypatch.setattr(mapping, "c_library", object)
