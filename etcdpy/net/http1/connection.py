@@ -23,7 +23,7 @@ _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 # Approximate memory of an idle connection with its transport, and of a running handler.
 CONNECTION_BYTES: Final = 6 * 1024
 HANDLER_BYTES: Final = 12 * 1024
-# Only so much of the write buffer counts as the connection's memory. Large responses have their own limits.
+# The largest part of the write buffer that counts for a connection. Large responses have their own limits.
 COUNTED_UNSENT_BYTES_MAX: Final = 256 * 1024
 
 
