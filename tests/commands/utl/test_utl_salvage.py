@@ -1,6 +1,7 @@
 """`etcdpyutl salvage`: each kind of damage, and seeded random damage."""
 
 import json
+import mmap
 import os
 import random
 import shutil
@@ -139,7 +140,7 @@ def test_small_bump_stays_above_the_revisions_of_listed_keys(utl: Utl, data: Pat
     assert served.revision > served.keys[b"key/003"].mod_revision > truth.revision
 
 
-def test_change_that_the_log_lacks_is_listed_beside_a_lost_key(utl: Utl, data: Path) -> None:
+def add_later_leaf(utl: Utl, data: Path) -> None:
     later = copy(data, utl.directory / "later")
     apply(later, [put(b"key/004", b"only in a page")])
     image = image_of(later)
@@ -148,6 +149,10 @@ def test_change_that_the_log_lacks_is_listed_beside_a_lost_key(utl: Utl, data: P
     # Add the leaf without its commit and its log entry. A page begins with its own number.
     end = (data / DATABASE).stat().st_size
     overwrite(data / DATABASE, end, (end // image.page_bytes).to_bytes(8, sys.byteorder) + leaf[8:])
+
+
+def test_change_that_the_log_lacks_is_listed_beside_a_lost_key(utl: Utl, data: Path) -> None:
+    add_later_leaf(utl, data)
     replace_in(data / DATABASE, b"first of 001", b"FIRST OF 001")
     assert salvage(utl, data).fates == {b"key/001": "lost", b"key/004": "uncertain"}
 
@@ -180,6 +185,58 @@ def test_redundant_pages_cost_nothing(utl: Utl, data: Path, truth: Served, table
 def test_both_meta_pages_can_be_lost(utl: Utl, data: Path, truth: Served) -> None:
     overwrite(data / DATABASE, 0, bytes(2 * image_of(data).page_bytes))
     assert salvage(utl, data).served.content() == truth.content()
+
+
+@pytest.fixture(scope="module")
+def compacted(restored: Original, tmp_path_factory: pytest.TempPathFactory) -> Original:
+    """A member whose free pages have keys that were deleted and compacted."""
+    path = copy(restored.path, tmp_path_factory.mktemp("compacted") / "data")
+    revision = apply(path, [delete(b"key/100", b"key/250")]).revision
+    apply(path, [request("compaction", pb.CompactionRequest(revision=revision)), put(b"after", b"it")])
+    return Original(path, serve(path))
+
+
+@pytest.mark.sized
+@pytest.mark.parametrize("table", ["key", "index", "sums", "links", "meta", BRANCHES, MAIN])
+def test_one_page_costs_no_more_without_the_meta_pages(utl: Utl, compacted: Original, table: str) -> None:
+    image = image_of(compacted.path)
+    for page in image.pages[table][: sized(1, 100)]:
+        data = copy(compacted.path, utl.directory / str(page.number))
+        for number in (0, 1, page.number):
+            overwrite(data / DATABASE, number * image.page_bytes, bytes(image.page_bytes))
+        result = salvage(utl, data, BUMP)
+        assert result.differences(compacted.truth) == set(result.fates)
+        assert all(key in image.content(page.number) or key == b"large" for key in result.fates)
+        assert result.served.keys.keys() <= compacted.truth.keys.keys()
+
+
+def test_earlier_state_with_a_gap_is_not_taken_for_the_last(utl: Utl, data: Path) -> None:
+    add_later_leaf(utl, data)
+    zero_pages(data, "key", containing=b"first of 100")
+    overwrite(data / DATABASE, 0, bytes(2 * mmap.PAGESIZE))
+    result = salvage(utl, data, BUMP)
+    assert not result.report["isListComplete"]
+    assert result.served.keys[b"key/004"].value == b"only in a page"
+
+
+def test_values_without_their_checksums_are_compared_with_the_log(utl: Utl, data: Path) -> None:
+    value = random.Random(1).randbytes(10_000)
+    refused = put(b"recent/02", b"recent value no", lease=1)
+    truth = apply(data, [put(b"logged", value[::-1]), put(b"logged", value), refused])
+    zero_pages(data, "sums")
+    replace_in(data / DATABASE, value[5_000:9_000], bytes(4_000))
+    replace_in(data / DATABASE, b"large value " * 1_500, bytes(18_000))
+    replace_in(data / DATABASE, b"recent value 01", b"recent value 03")
+    result = salvage(utl, data)
+    assert result.differences(truth) == {b"large", b"recent/01"}
+    assert set(result.fates) == {b"large", b"recent/01", b"recent/02", b"logged"}
+
+
+def test_list_is_not_complete_while_a_value_cannot_be_verified(utl: Utl, data: Path) -> None:
+    zero_pages(data, "sums")
+    replace_in(data / DATABASE, b"first of 001", b"first of 007")
+    assert not salvage(utl, data).report["isListComplete"]
+    assert "The list may be incomplete" in utl.run_ok("salvage", data, "--data-dir=text")
 
 
 def test_records_are_rebuilt_from_a_log_that_begins_later(utl: Utl, data: Path, truth: Served) -> None:

@@ -20,6 +20,7 @@ Read `command` first, then `rebuild`.
     tables      collecting each table's rows, also from pages that no tree leads to
     keys        choosing the newest intact record of each key, and naming the lost ones
     unnamed     taking keys from the log whose records and index entries are both lost
+    unverified    comparing the records that have no checksum with the log
     small       checking and correcting the tables that have only a digest
     accounts, leases, v2    rebuilding those tables if the digest does not match
     replay      applying the rest of the log, and tracking the outcomes that depend on a loss

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from google_crc32c import value as crc_of
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.utl.salvage.log import operations_of
+from etcdpy.commands.utl.salvage.log import LAST, operations_of
 from etcdpy.commands.utl.salvage.pages import END
 from etcdpy.commands.utl.salvage.report import Fate
 from etcdpy.commands.utl.salvage.shapes import fits, is_revision, parse
+from etcdpy.commands.utl.salvage.unverified import check_unverified
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
 from etcdpy.proto.wire.kv_requests import DecodedPut
@@ -106,6 +107,9 @@ class Keys:
         for key, entry in self._scratch.execute("SELECT key, entry FROM entries"):
             self._check_entry(key, entry)
         self._rebuild_from_log(log)
+        if self.unverified:
+            applied = log.requests(self._tables.catalog.position or LAST)
+            check_unverified(self._scratch, self._read, applied, self._report)
         self._add_placeholders()
         self._name_missing()
         self._report_gaps()

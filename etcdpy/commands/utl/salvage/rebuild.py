@@ -285,7 +285,9 @@ class _Rebuilder:
             )
         elif self._tables.catalog.seal is None:
             report.warn("the database has no usable digests, so leases, users and v2 keys cannot be verified")
-        if keys.unverified:
-            report.warn(f"{keys.unverified} records have no checksum, so a changed value would go unnoticed")
+        if report.unverified:
+            report.warn(
+                f"{report.unverified} records have no checksum, so a changed value would go unnoticed"
+            )
         if keys.rebuilt:
             report.warn(f"{keys.rebuilt} damaged records were rebuilt, and match their checksums")

@@ -40,6 +40,7 @@ class Report:
             revision of 0 means that the end is unknown.
         missing_entries: the first and last index of each run of log entries that were needed but are lost.
         is_end_unknown: whether writes may have followed the last one that was found.
+        unverified: the number of unlisted values that neither a checksum nor the log confirms.
     """
 
     def __init__(self, scratch: Connection) -> None:
@@ -49,6 +50,7 @@ class Report:
         self.unnamed: list[tuple[int, int]] = []
         self.missing_entries: list[tuple[int, int]] = []
         self.is_end_unknown = False
+        self.unverified = 0
 
     def warn(self, text: str) -> None:
         if text not in self.warnings:
@@ -68,6 +70,7 @@ class Report:
         """Forget everything, because another source has replaced the damaged one."""
         self._scratch.execute("DELETE FROM losses")
         self.warnings, self.unnamed, self.missing_entries = [], [], []
+        self.unverified = 0
 
     def losses(self) -> Iterator[Loss]:
         return map(Loss._make, self._scratch.execute("SELECT * FROM losses ORDER BY key, fate"))
@@ -117,6 +120,8 @@ def _lines(report: Report, result: Result) -> Iterator[str]:
     yield f"Salvaged {result.keys} keys to {result.data_dir}. Listed keys: {report.listed_keys}."
     if not report.is_complete:
         yield "The list is incomplete: other keys may be missing, have an older value, or have come back."
+    elif report.unverified:
+        yield "The list may be incomplete, because some values could not be verified."
     yield f"The new member begins at revision {result.revision}, without history."
 
 
@@ -131,7 +136,7 @@ def write_json(output: IO[str], report: Report, result: Result) -> None:
         "dataDir": str(result.data_dir),
         "totalKeys": result.keys,
         "revision": result.revision,
-        "isListComplete": report.is_complete,
+        "isListComplete": report.is_complete and not report.unverified,
         "unnamedRevisions": [{"first": first, "last": last or None} for first, last in report.unnamed],
         "missingEntries": [{"first": first, "last": last} for first, last in report.missing_entries],
         "warnings": report.warnings,

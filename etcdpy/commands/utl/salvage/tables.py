@@ -11,8 +11,9 @@ from collections import defaultdict
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.utl.salvage.pages import Gaps, Node
+from etcdpy.commands.utl.salvage.pages import END, Gaps, Node
 from etcdpy.commands.utl.salvage.shapes import fits, owner_of
+from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.file_check import NO_PAGE
@@ -56,7 +57,9 @@ class Tables:
         for bucket in Bucket:
             self._walk(bucket)
         has_gaps = any(self.gaps[bucket] for bucket in (Bucket.KEY, Bucket.INDEX))
-        self.is_mixed = catalog.is_outdated or (catalog.free_root is None and has_gaps)
+        # If no meta page leads to the catalog, a gap may be a page that a later state has reused.
+        may_be_reused = catalog.free_root is None and has_gaps
+        self.is_mixed = catalog.is_outdated or (may_be_reused and not self._has_last_revision())
         if self.is_mixed:
             for bucket in (Bucket.KEY, Bucket.SUMS, Bucket.INDEX, Bucket.LINKS):
                 self.gaps[bucket].add()
@@ -111,6 +114,27 @@ class Tables:
             gaps.add()
             if bucket is Bucket.KEY:
                 self.damaged_record_pages += self._reached[bucket]
+
+    def _has_last_revision(self) -> bool:
+        """Return whether no page of the file has a later revision than the end of this state's trees."""
+        ends = [
+            node.key[:REVISION_BYTES]
+            for bucket in (Bucket.KEY, Bucket.SUMS)
+            if self._reached[bucket] and END not in self.gaps[bucket]
+            for node in self.pages.leaf(self._reached[bucket][-1])[-1:]
+        ]
+        if not ends:
+            return False
+        last = min(ends)
+        for number in range(2, self.pages.count):
+            nodes = self.pages.leaf(number)
+            bucket = owner_of(nodes)
+            if bucket in (Bucket.KEY, Bucket.SUMS, Bucket.LINKS, Bucket.INDEX):
+                rows = (node for node in nodes if fits(bucket, node.key, node.value))
+                revisions = (node.value if bucket is Bucket.INDEX else node.key for node in rows)
+                if any(revision[:REVISION_BYTES] > last for revision in revisions):
+                    return False
+        return True
 
     def _read_tails(self) -> bool:
         """Copy the tails of long keys to the scratch database. Return whether their table is intact."""
