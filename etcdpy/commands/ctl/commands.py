@@ -309,7 +309,7 @@ DUMP: Final = _command(
 )
 APPLY: Final = _command(
     "apply <file>",
-    "Writes the keys of a YAML or JSON file that differ from the cluster's",
+    "Writes the keys of a file or folder that differ from the cluster's",
     "files.apply.apply",
     flags.APPLY,
     long=help_texts.APPLY,

@@ -234,6 +234,7 @@ APPLY: Final = (
     Flag("diff", False, "Show how the values differ"),
     Flag("prune", False, "Delete the keys under the prefix that the file lacks"),
     Flag("create-only", False, "Create missing keys, and keep the values of the others"),
+    Flag("format", "dump", "Format of the file (dump, tree, env, dir, etcdctl, consul)"),
     Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
     Flag("atomic", False, "Make all changes in one transaction, or none"),
     Flag("check", False, "Write nothing, and exit with 6 if the keys differ from the file"),

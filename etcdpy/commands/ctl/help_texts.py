@@ -135,11 +135,21 @@ APPLY: Final = """Writes the keys of a file that differ from the cluster's. The 
 The file has the YAML or JSON format of the command dump, and at most 256 MiB. The command lists the changes
 and asks for confirmation. It ends with the command that undoes them.
 
+--format reads other files, and puts their names after --dest-prefix:
+  tree     nested YAML or JSON, whose names are joined with /
+  env      a .env file; variables are not expanded
+  dir      a folder with one key for each file; hidden names are skipped
+  etcdctl  the output of "etcdctl get -w json"; the prefix is optional
+  consul   the output of "consul kv export"; the prefix is optional
+
 Keys with leases are skipped. A key that another client changes meanwhile is skipped too, and the exit code is
 then 1. A large change needs several transactions; if it is interrupted, run the command again."""
 
 APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
   {NAME} apply app.yaml --prune --diff
+
+  # Import a .env file
+  {NAME} apply .env --format=env --dest-prefix=/app/
 
   # Copy a prefix
   {NAME} dump /staging/ | {NAME} apply - --dest-prefix=/production/ --yes"""

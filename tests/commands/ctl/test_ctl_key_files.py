@@ -56,6 +56,19 @@ def test_the_yaml_form():
     assert text_of(yaml_parts, {}, b"") == 'prefix: ""\nkeys: {}\n'
 
 
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ('{"min":1,"max":10}', """'{"min":1,"max":10}'"""),
+        (r"^it's\d+", r"'^it''s\d+'"),
+        (r"C:\apps", r"C:\apps"),
+        ('"\x1b', r'"\"\x1b"'),
+    ],
+)
+def test_quotes_and_backslashes_are_not_escaped_without_need(value, shown):
+    assert text_of(yaml_parts, {b"k": value.encode()}).endswith(f"  k: {shown}\n")
+
+
 def test_the_json_form():
     keys = {text: text for text in ODD_TEXTS}
     fields = [
@@ -91,7 +104,7 @@ def test_other_programs_read_the_same_strings():
     assert not set(text) & set("\0\r\x1b\x7f\x85\x9b\u2028\u202e\ufeff")
 
 
-TEXTS = st.text(st.sampled_from(' \n\n\t\r\\"#:-a') | st.characters(codec="utf-8"), max_size=12).map(
+TEXTS = st.text(st.sampled_from(" \n\n\t\r\\\"'#:-a") | st.characters(codec="utf-8"), max_size=12).map(
     str.encode
 )
 

@@ -6,8 +6,9 @@
     yaml_output     the YAML form of a dump; `json_output` has the JSON form, and `output` what they share
     apply           compares, and runs the steps; read it first
     request         validates the command line of `apply`
-    key_file        reads and validates a file, from the `tokens` of `yaml_input` or `json_input`
+    key_file        reads and decodes the input of `apply`
+    formats/        validates each `--format`, mostly from the `tokens` of `yaml_input` or `json_input`
     file_plan       the differences between file and cluster, and the writes that contradict the file
     report          the wording of the preview and the result; `diff` compares two values
-    prefixes        warns about a prefix that covers more keys than it seems to
+    prefixes        warns about prefixes and names that are probably mistakes
 """

@@ -27,6 +27,7 @@ from etcdpy.commands.ctl.changes.steps import (
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.files.file_plan import FilePlan
+from etcdpy.commands.ctl.files.prefixes import warn_about_replacing_all
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
@@ -83,6 +84,7 @@ def _compare(history: History, plan: FilePlan, options: Options) -> ApplyReport:
         label = f'"{key_label(selection.key)}"'
         keys = f"all keys with the prefix {label}" if selection.is_prefix else label
         raise CommandError(f"permission denied: this user may not read {keys}. {UNCHANGED}") from None
+    warn_about_replacing_all(plan)
     return ApplyReport(history.client.printer, plan, baseline, shows_diff=options.is_set("diff"))
 
 

@@ -13,8 +13,8 @@ from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError,
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.client import command_errors, open_client
+from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
-from etcdpy.commands.ctl.files.key_file import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts

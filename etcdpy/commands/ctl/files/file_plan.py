@@ -21,12 +21,26 @@ class FileTarget:
         values: the file's values by name. A key is the prefix followed by a name.
         prunes: whether keys that the file lacks are deleted.
         only_creates: whether keys that exist keep their values.
+        skipped, skip_reason, skips_hidden_names: as in `KeyFile`.
     """
 
     prefix: bytes
     values: Mapping[bytes, bytes]
     prunes: bool
     only_creates: bool
+    skipped: Collection[bytes] = ()
+    skip_reason: str = ""
+    skips_hidden_names: bool = False
+
+    def may_prune(self, key: bytes) -> bool:
+        """Return whether a key under the prefix is deleted if the file has no value for it."""
+        name = key.removeprefix(self.prefix)
+        is_hidden = self.skips_hidden_names and b"/." in b"/" + name
+        return self.prunes and not is_hidden and name not in self.skipped
+
+    def skipped_keys(self) -> list[bytes]:
+        """Return the keys that the skipped names would have had, in order."""
+        return [self.prefix + name for name in sorted(self.skipped)]
 
     def value_of(self, key: bytes) -> bytes | None:
         """Return the file's value for a key under the prefix, or None."""
@@ -57,7 +71,7 @@ class FilePlan(Plan):
         for key, then, now in side_by_side(wanted, live):
             if then is not None:
                 advance(1)
-            elif not target.prunes:
+            elif not target.may_prune(key):
                 continue
             if now is None or now.lease:
                 self.add(key, then, now)
@@ -111,5 +125,5 @@ class FilePlan(Plan):
         if event.type == Event.DELETE:
             return value is not None
         if value is None:
-            return self.target.prunes and not event.kv.lease
+            return self.target.may_prune(event.kv.key) and not event.kv.lease
         return not self.target.only_creates and (event.kv.value != value or event.kv.lease != 0)

@@ -26,19 +26,24 @@ def is_json(text: str) -> bool:
     return _START.match(text) is not None
 
 
-def json_tokens(text: str) -> Iterator[Token]:
-    """Yield the tokens of a text whose lines end with LF. Raises FileError."""
-    scanner = _Scanner(text)
+def json_tokens(text: str, *, allows_all_types: bool = False) -> Iterator[Token]:
+    """Yield the tokens of a text whose lines end with LF. Raises FileError.
+
+    Args:
+        allows_all_types: yield lists and null instead of refusing them.
+    """
+    scanner = _Scanner(text, allows_all_types)
     yield from scanner.value()
     if scanner.peek():
-        raise FileError(scanner.line, "text follows the end of the JSON object; remove it")
+        raise FileError(scanner.line, "text follows the end of the JSON; remove it")
 
 
 class _Scanner:
     """A recursive descent parser. It is lazy, so its consumer limits the depth."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, allows_all_types: bool) -> None:
         self.line = 1
+        self._allows_all_types = allows_all_types
         self._text = text
         self._position = 0
 
@@ -60,12 +65,15 @@ class _Scanner:
         elif letter == '"':
             yield self._string()
         elif letter == "[":
-            raise FileError(self.line, LIST_PROBLEM)
+            yield from self._list()
         elif literal := _LITERAL.match(self._text, self._position):
             self._position = literal.end()
-            yield Token(Kind.TEXT, self.line, literal[0])
+            yield Token(Kind.TEXT, self.line, literal[0], is_unquoted=True)
         elif self._text.startswith("null", self._position):
-            raise FileError(self.line, 'null is not a value; write "" or "null", or remove the key')
+            if not self._allows_all_types:
+                raise FileError(self.line, 'null is not a value; write "" or "null", or remove the key')
+            self._position += len("null")
+            yield Token(Kind.NOTHING, self.line)
         else:
             raise self._error("a value in double quotes")
 
@@ -85,6 +93,21 @@ class _Scanner:
             is_open = not self._take("}")
             if is_open and not self._take(","):
                 raise self._error("a comma or }")
+        yield Token(Kind.END, self.line)
+
+    def _list(self) -> Iterator[Token]:
+        if not self._allows_all_types:
+            raise FileError(self.line, LIST_PROBLEM)
+        self._take("[")
+        yield Token(Kind.LIST, self.line)
+        is_open = not self._take("]")
+        while is_open:
+            if self.peek() == "]":
+                raise FileError(self.line, "invalid JSON: remove the comma before ]")
+            yield from self.value()
+            is_open = not self._take("]")
+            if is_open and not self._take(","):
+                raise self._error("a comma or ]")
         yield Token(Kind.END, self.line)
 
     def _string(self) -> Token:

@@ -1,16 +1,70 @@
-"""Warns about a prefix that ends in the middle of a name."""
+"""Warns about prefixes and names that probably do not mean what the user intends."""
 
 from __future__ import annotations
 
 import sys
+from typing import TYPE_CHECKING, Final
 
+from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
+from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from etcdpy.commands.ctl.files.file_plan import FilePlan
+    from etcdpy.commands.ctl.files.formats.content import KeyFile
+
+_SEPARATORS: Final = b"/:.-_ "
+_CHECK_PREFIX: Final = "check that no variable in the prefix is unset"
 
 
 def warn_about_open_end(prefix: bytes) -> None:
     """Write a warning unless the prefix is empty or ends with a separator, such as `/` or `:`."""
     if prefix.decode("utf-8", "replace")[-1:].isalnum():
         label = key_label(prefix)
-        sys.stderr.write(
-            f"Warning: the prefix {label} does not end with /, so it also covers keys such as {label}2/name\n"
+        warn(f"the prefix {label} does not end with /, so it also covers keys such as {label}2/name")
+
+
+def warn_about_destination(file: KeyFile, prefix: bytes, *, prunes: bool) -> None:
+    """Write warnings if the prefix and the file's names probably do not make the intended keys."""
+    if prunes or not all(name.startswith(b"/") for name in file.values or [b""]):
+        warn_about_open_end(prefix)
+    if prunes and not prefix.strip(_SEPARATORS):
+        warn(f"--prune deletes all other keys that begin with {key_label(prefix)}; {_CHECK_PREFIX}")
+    elif prefix != file.prefix and (not prefix or b"//" in prefix):
+        warn(f"the prefix {f'{key_label(prefix)} contains //' if prefix else 'is empty'}; {_CHECK_PREFIX}")
+    if prefix and file.values and (problem := _find_odd_name(file, prefix)):
+        warn(problem)
+
+
+def warn_about_replacing_all(plan: FilePlan) -> None:
+    """Write a warning if the file shares no key with those that it prunes, as with `/app/$UNSET`."""
+    deletions = plan.count(KeyState.PENDING, WriteKind.DELETE)
+    if deletions and plan.count(KeyState.PENDING, WriteKind.CREATE) == len(plan.target.values):
+        warn(
+            f"none of the file's keys exists under {key_label(plan.target.prefix)}, and --prune deletes "
+            f"{count_text(deletions, 'key')} there; check that this is the intended prefix"
         )
+
+
+def warn(problem: str) -> None:
+    """Write a warning to standard error."""
+    sys.stderr.write(f"Warning: {problem}\n")
+
+
+def _find_odd_name(file: KeyFile, prefix: bytes) -> str | None:
+    def result(name: bytes, old_prefix: bytes = b"") -> str:
+        return f"so {key_label(old_prefix + name)} becomes {key_label(prefix + name)}"
+
+    first, has_slash = min(file.values), prefix.endswith(b"/")
+    if file.prefix and file.prefix.endswith(b"/") != has_slash:
+        return f"only one of the two prefixes ends with /, {result(first, file.prefix)}"
+    whole_key_starts = (prefix, file.prefix or prefix, b"/" if has_slash else prefix)
+    if whole := [name for name in file.values if name.startswith(whole_key_starts)]:
+        amount = count_text(len(whole), "name")
+        return f"names are put after the prefix, {result(min(whole))}; this concerns {amount}"
+    folder = prefix.strip(b"/") + b"/"
+    if all(name.startswith(folder) for name in file.values):
+        return f"all names repeat the prefix, {result(first)}"
+    if not file.prefix and prefix[-1:].isalnum() and first[:1].isalnum():
+        return f"no / is added after the prefix, {result(first)}"
+    return None

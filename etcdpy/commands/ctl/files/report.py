@@ -55,6 +55,7 @@ class ApplyReport(PlanReport):
                 self._say_all(self._lines_with_diffs(action))
             else:
                 self._list(WRITES[action], KeyState.PENDING, action, keys_max)
+        self._say_all(self._key_line("skipped", key) for key in self.plan.target.skipped_keys()[:keys_max])
 
     def _lines_with_diffs(self, action: WriteKind) -> Iterator[str]:
         for key in self.plan.keys(KeyState.PENDING, action):
@@ -69,6 +70,8 @@ class ApplyReport(PlanReport):
         yield f"{f'Under {key_label(prefix)}' if prefix else 'Without a prefix'}: {work}."
         if self.plan.equal:
             yield f"Equal: {count_text(self.plan.equal, 'key')}."
+        if skipped := len(self.plan.target.skipped):
+            yield f"Skipped, because of {self.plan.target.skip_reason}: {count_text(skipped, 'key')}."
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         head = {
@@ -77,6 +80,7 @@ class ApplyReport(PlanReport):
             "unchanged_since": self.baseline,
             **counts,
             "equal": self.plan.equal,
+            "skipped": self.plan.target.skipped_keys(),
             "undo_command": self.undo_command,
             "notes": self.notes,
         }

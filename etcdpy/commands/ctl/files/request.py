@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.client.etcdctl_settings import split_user, variable_name
@@ -14,10 +13,9 @@ from etcdpy.commands.commandline.errors import (
     check_argument_count,
 )
 from etcdpy.commands.ctl.files.file_plan import FileTarget
-from etcdpy.commands.ctl.files.key_file import STANDARD_INPUT, read_key_file, source_name
-from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
+from etcdpy.commands.ctl.files.key_file import FORMATS, STANDARD_INPUT, read_key_file, source_name
+from etcdpy.commands.ctl.files.prefixes import warn, warn_about_destination
 from etcdpy.foundation.text_input import text_bytes
-from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -33,7 +31,7 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
         raise CommandError("--prune and --create-only cannot be set at the same time", EXIT_BAD_ARGUMENTS)
     if path == STANDARD_INPUT:
         _check_needs_no_input(options)
-    file, name = read_key_file(path), source_name(path)
+    file, name = read_key_file(path, _check_format(options)), source_name(path)
     prefix = text_bytes(options.text("dest-prefix")) if "dest-prefix" in options.given else file.prefix
     if prefix is None:
         raise CommandError(
@@ -49,12 +47,28 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     if prunes and not file.values:
         problem = "--prune would delete the whole prefix; use `del --prefix` for that"
         raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
-    warn_about_open_end(prefix)
-    if file.prefix and prefix and file.values and file.prefix.endswith(b"/") != prefix.endswith(b"/"):
-        first = min(file.values)
-        renaming = f"{key_label(file.prefix + first)} becomes {key_label(prefix + first)}"
-        sys.stderr.write(f"Warning: only one of the two prefixes ends with /, so {renaming}\n")
-    return FileTarget(prefix, file.values, prunes, only_creates)
+    for problem in file.warnings:
+        warn(problem)
+    warn_about_destination(file, prefix, prunes=prunes)
+    return FileTarget(
+        prefix, file.values, prunes, only_creates, file.skipped, file.skip_reason, file.skips_hidden_names
+    )
+
+
+def _check_format(options: Options) -> str:
+    """Return the value of `--format`. Raise CommandError if it is unknown or needs `--dest-prefix`."""
+    name = options.text("format")
+    if name not in FORMATS:
+        problem = f"--format must be one of {', '.join(FORMATS)}; tree is nested YAML or JSON"
+    elif name == "dump" or "dest-prefix" in options.given:
+        return name
+    elif name not in ("etcdctl", "consul"):
+        problem = f"--format={name} needs a prefix for the names, such as --dest-prefix=/app/"
+    elif options.is_set("prune"):
+        problem = "--prune needs --dest-prefix, because an export does not say which prefix it covers"
+    else:
+        return name
+    raise CommandError(problem, EXIT_BAD_ARGUMENTS)
 
 
 def _check_needs_no_input(options: Options) -> None:

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+import base64
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+# Maximum number of bytes of a key that an error quotes.
+_QUOTED_BYTES_MAX: Final = 200
 LIST_PROBLEM: Final = "lists are not supported; put the value in quotes to store it as text"
 
 
@@ -12,27 +20,59 @@ class Kind(Enum):
     """The kind of a token. Between `MAP` and `END`, names and values alternate."""
 
     MAP = auto()
+    LIST = auto()
     END = auto()
     TEXT = auto()
     NOTHING = auto()
-    """A YAML name or value that was left out, as in `color:`."""
+    """A YAML name or value that was left out, as in `color:`, or JSON's null."""
 
 
 class Token(NamedTuple):
-    """A scalar, or the start or end of a map."""
+    """A scalar, or the start or end of a map or list."""
 
     kind: Kind
     line: int
     text: str = ""
+    is_unquoted: bool = False
 
 
 class FileError(Exception):
     """A file is invalid. The message never quotes a value, because it may be a secret."""
 
-    def __init__(self, line: int, problem: str) -> None:
-        super().__init__(f"line {line}: {problem}")
+    def __init__(self, line: int | None, problem: str) -> None:
+        super().__init__(problem if line is None else f"line {line}: {problem}")
 
 
 def line_at(text: str, position: int) -> int:
     """Return the number of the line that contains a position."""
     return text.count("\n", 0, position) + 1
+
+
+def map_entries(tokens: Iterator[Token]) -> Iterator[tuple[Token, Token]]:
+    """Yield each name of the open map with the first token of its value."""
+    while (name := next(tokens)).kind is not Kind.END:
+        if name.kind is not Kind.TEXT:
+            raise FileError(name.line, "a name must be text; put it in quotes")
+        yield name, next(tokens)
+
+
+def token_bytes(token: Token) -> bytes:
+    """Return the text of a token in UTF-8. Raises FileError."""
+    try:
+        return token.text.encode()
+    except UnicodeEncodeError:
+        problem = "an escape sequence is half of a surrogate pair; use base64 for bytes that are not text"
+        raise FileError(token.line, problem) from None
+
+
+def base64_bytes(token: Token) -> bytes:
+    """Decode the text of a token as base64. Raises FileError."""
+    try:
+        return base64.b64decode("".join(token.text.split()), validate=True)  # `base64` wraps its output
+    except ValueError:
+        raise FileError(token.line, "invalid base64; use the standard alphabet, with padding") from None
+
+
+def quote_name(name: bytes) -> str:
+    """Return the start of a name in quotes, for an error."""
+    return f'"{key_label(name[:_QUOTED_BYTES_MAX])}{"..." if len(name) > _QUOTED_BYTES_MAX else ""}"'

@@ -66,7 +66,8 @@ def _node_token(event: Any, line: int) -> Token:
     if event.tag is not None:
         raise FileError(line, "tags " + _QUOTE_IT.format("!"))
     if isinstance(event, yaml.ScalarEvent):
-        return Token(Kind.TEXT if event.value or event.style else Kind.NOTHING, line, event.value)
+        kind = Kind.TEXT if event.value or event.style else Kind.NOTHING
+        return Token(kind, line, event.value, not event.style)
     if isinstance(event, yaml.SequenceStartEvent):
         raise FileError(line, LIST_PROBLEM)
     return Token(Kind.MAP, line)

@@ -22,6 +22,7 @@ _INDENT: Final = "    "
 _PLAIN: Final = re.compile(f"[A-Za-z_/\xc0-\u1fff\u3040-\ud7ff][^\0-\x1f{HIDDEN}]*")
 _OTHER_TYPES: Final = frozenset(("y", "n", "yes", "no", "true", "false", "on", "off", "null"))
 _NOT_IN_BLOCK: Final = re.compile(f"[\0-\x08\x0b-\x1f{HIDDEN}]")
+_NOT_IN_SINGLE_QUOTES: Final = re.compile(f"[\0-\x08\n-\x1f{HIDDEN}]")
 _ESCAPED: Final = re.compile(f'[\0-\x1f"\\\\{HIDDEN}]')
 _ESCAPES: Final = {"\0": "\\0", "\t": "\\t", "\n": "\\n", "\r": "\\r", '"': '\\"', "\\": "\\\\"}
 _LINE: Final = re.compile(r"[^\n]*\n|[^\n]+")
@@ -69,7 +70,11 @@ def _one_line(text: str) -> str:
         and not (text[-1].isspace() or text[-1] == ":" or ": " in text or " #" in text)
         and text.lower() not in _OTHER_TYPES
     )
-    return text if is_plain else f'"{_escape(text)}"'
+    if is_plain:
+        return text
+    if ('"' in text or "\\" in text) and not _NOT_IN_SINGLE_QUOTES.search(text):
+        return "'" + text.replace("'", "''") + "'"
+    return f'"{_escape(text)}"'
 
 
 def _block(text: str) -> str:

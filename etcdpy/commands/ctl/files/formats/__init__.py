@@ -1,0 +1,10 @@
+"""The inputs of `apply --format`. Each is validated whole before the command connects to a cluster.
+
+content     the result and the limits of all formats; read it first
+dump_fields the format of `dump`
+tree        nested YAML or JSON
+env         `.env` files
+folder      one key for each file
+exports     the output of `etcdctl get -w json` and `consul kv export`
+guess       names the format that a refused file seems to have
+"""
