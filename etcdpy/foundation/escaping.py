@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+# The body of a character class: characters after U+007E that control a terminal, break or reorder a line, or
+# are invisible. `str.isprintable` would make a dump depend on the Unicode version of Python.
+HIDDEN: Final = "\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\ufffe\uffff"
 # The surrogates that `surrogateescape` uses for bytes that are not valid UTF-8.
 _INVALID_BYTES: Final = range(0xDC80, 0xDD00)
 

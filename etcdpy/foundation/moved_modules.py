@@ -51,6 +51,7 @@ MOVED: Final = {
         for package in ("etcdpy.ctl", "etcdpy.commands.ctl")
         for name in ("history", "limits", "plan", "plan_watch", "writer")
     },
+    "etcdpy.commands.ctl.files.diff": "etcdpy.commands.ctl.changes.diff",
     **_into("net", "http1 http2 srv_records tls"),
     **_into("config", "logs process"),
     **_into("state", "auth cluster lease mvcc usage"),

@@ -99,7 +99,7 @@ def test_odd_keys_and_values_survive(scene, form):
     scene.file.write_bytes(text.encode())
     scene.clear()
     output = scene.apply("--yes", "--diff")
-    assert output.replace("\n", "").isprintable()
+    assert not set(output) & set("\0\r\x1b\x7f\x85\x9b\u2028\u202e")
     found = scene.client.get(prefix(scene.root))
     assert {pair.key.removeprefix(scene.root): pair.value for pair in found} == pairs
     now = scene.revision

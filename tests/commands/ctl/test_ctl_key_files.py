@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.ctl.files import diff
-from etcdpy.commands.ctl.files.diff import diff_lines
+from etcdpy.commands.ctl.changes import diff
+from etcdpy.commands.ctl.changes.diff import diff_lines
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.key_file import FILE_BYTES_MAX, parse_key_file, read_key_file
 from etcdpy.commands.ctl.files.tokens import FileError
@@ -229,7 +229,9 @@ def test_a_file_above_the_limit_is_refused(tmp_path):
 @pytest.mark.parametrize(
     ("old", "new", "lines"),
     [
-        (b"red", b"\x1b[2J\r", ["-red", "+\\x1b[2J\\x0d"]),
+        (b"red", b"\x1b[2J\r", ["-red", "+\\x1b[2J\\r"]),
+        (None, '\tC:\\apps "a\xa0b" \u202e\x9b'.encode(), ['+\tC:\\apps "a\xa0b" \\u202e\\x9b']),
+        (b"\\x1b", b"\x1b", ["-\\x1b", "+\\x1b"]),
         (None, b"a\nb\n", ["+a", "+b"]),
         (b"", None, ["-"]),
         (b"a\n-- b\n", b"a\n++ c\n", ["@@ -1,2 +1,2 @@", " a", "--- b", "+++ c"]),

@@ -9,5 +9,5 @@ that the target is compared with; keys modified after the baseline are skipped.
     plan_watch      tracks all changes after the baseline
     limits          probes the server's limits, and splits the differences into transactions
     writer          sends the transactions
-    report          prints the preview and the result
+    report          prints the preview and the result; `diff` shows values
 """

@@ -6,7 +6,8 @@ import json
 import re
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.output import HIDDEN, as_base64, as_text
+from etcdpy.commands.ctl.files.output import as_base64, as_text
+from etcdpy.foundation.escaping import HIDDEN
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, ClassVar
 
+from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, WRITES, PlanReport, count_text
-from etcdpy.commands.ctl.files.diff import diff_lines
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -60,10 +60,10 @@ class ApplyReport(PlanReport):
     def _lines_with_diffs(self, action: WriteKind) -> Iterator[str]:
         for key in self.plan.keys(KeyState.PENDING, action):
             yield self._key_line(WRITES[action], key)
-            yield from (f"    {line}\n" for line in self._diff(key))
+            yield from (f"    {line}\n" for line in diff_lines(*self._values(key)))
 
-    def _diff(self, key: bytes) -> Iterator[str]:
-        return diff_lines(self.plan.replaced_value(key), self.plan.target.value_of(key))
+    def _values(self, key: bytes) -> tuple[bytes | None, bytes | None]:
+        return self.plan.replaced_value(key), self.plan.target.value_of(key)
 
     def _headlines(self, work: str) -> Iterator[str]:
         prefix = self.plan.target.prefix
@@ -91,5 +91,5 @@ class ApplyReport(PlanReport):
                 for action in WRITES
                 for key in self.plan.keys(state, action)
             )
-            head["diffs"] = [{"key": key, "lines": list(self._diff(key))} for key in keys]
+            head["diffs"] = [{"key": key, "lines": json_diff_lines(*self._values(key))} for key in keys]
         return head

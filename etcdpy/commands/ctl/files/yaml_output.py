@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.output import HIDDEN, as_base64, as_text
+from etcdpy.commands.ctl.files.output import as_base64, as_text
+from etcdpy.foundation.escaping import HIDDEN
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

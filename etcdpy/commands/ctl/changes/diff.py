@@ -1,4 +1,4 @@
-"""Describes the difference between two values, in lines that are safe to print."""
+"""Shows a value, or the difference between two, in lines that are safe to print."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from difflib import unified_diff
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.output import as_text
+from etcdpy.foundation.escaping import HIDDEN, printable
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -17,12 +17,27 @@ if TYPE_CHECKING:
 LINES_MAX: Final = 3000
 CONTEXT_LINES: Final = 3
 _HUNK_START: Final = re.compile(r"(?<=[-+])\d+")
+_CONTROL: Final = re.compile(f"[\0-\x08\x0a-\x1f{HIDDEN}]")
+
+
+def text_lines(value: bytes) -> list[str] | None:
+    """Return the lines of a value for a terminal, or None if it is not UTF-8."""
+    return list(map(_escape_controls, _lines(value))) if _is_text(value) else None
 
 
 def diff_lines(old: bytes | None, new: bytes | None) -> Iterator[str]:
-    """Yield a unified diff without its header. None stands for a key that does not exist."""
+    """Yield a unified diff without its header, for a terminal. None stands for a key that does not exist."""
+    return map(_escape_controls, _diff(old, new))
+
+
+def json_diff_lines(old: bytes | None, new: bytes | None) -> list[str]:
+    """Return the same diff for scripts. Its lines are escaped like keys, which is reversible."""
+    return [line[0] + key_label(line[1:].encode()) for line in _diff(old, new)]
+
+
+def _diff(old: bytes | None, new: bytes | None) -> Iterator[str]:
     values = [value for value in (old, new) if value is not None]
-    if any(as_text(value) is None for value in values):
+    if not all(map(_is_text, values)):
         yield f"binary value, {' -> '.join(f'{len(value):,}' for value in values)} bytes"
     elif old is None or new is None:
         yield from (("+" if old is None else "-") + line for line in _lines(values[0]))
@@ -56,4 +71,16 @@ def _count_skipped(old: Iterable[str], new: Iterable[str]) -> int:
 
 
 def _lines(value: bytes) -> list[str]:
-    return [key_label(line) for line in value.removesuffix(b"\n").split(b"\n")]
+    return value.decode().removesuffix("\n").split("\n")
+
+
+def _is_text(value: bytes) -> bool:
+    try:
+        value.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def _escape_controls(line: str) -> str:
+    return _CONTROL.sub(lambda found: printable(found[0]), line)
