@@ -19,6 +19,10 @@ if TYPE_CHECKING:
 
 # The one line of a Txn that has written nothing is made from this many of its parts.
 SUMMED_PARTS_MAX: Final = 512
+_EXCEEDED_LIMITS: Final = (
+    "etcdserver: too many operations in txn request",
+    "etcdserver: request is too large",
+)
 
 
 class KeyLines:
@@ -74,6 +78,11 @@ class KeyLines:
         is_cut, writes = len(parts) == SUMMED_PARTS_MAX, list(filter(_is_write, parts))
         level, named = WRITES if writes or is_cut else ALL, writes or parts
         subject = (range_fields(named[0].key, _range_end(named[0])) if named else "") + self._via
+        if _is_probe(request):
+            subject += ',"probe":true'
+            # A probe finds the server's limits by exceeding them, which is no reason for an alert.
+            if self._error is not None and self._error.message in _EXCEEDED_LIMITS:
+                outcome = UNCHANGED
         is_skipped = bool(named) and not is_cut and all(map(self._is_skipped, named))
         self._recorder.record(
             level, "txn", subject, self._caller, self._error, outcome, is_skipped=is_skipped
@@ -119,6 +128,14 @@ def _possible(request: pb.TxnRequest) -> Iterator[Any]:
         else:
             yield getattr(operation, "request_range" if kind is None or kind == "request_txn" else kind)
     yield from request.compare
+
+
+def _is_probe(request: pb.TxnRequest) -> bool:
+    """Return whether a Txn can execute nothing, because it requires a negative revision."""
+    if request.failure or not request.compare:
+        return False
+    first = request.compare[0]
+    return first.target == pb.Compare.MOD and first.result == pb.Compare.LESS and not first.mod_revision
 
 
 def _range_end(request: Any) -> bytes:
