@@ -8,7 +8,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied, Unimplemented
 from etcdpy.commands.commandline.errors import CommandError, check_argument_count
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.client import go_error_text, open_client
+from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
@@ -28,7 +28,7 @@ MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, Mak
 def now(arguments: Sequence[str], options: Options) -> None:
     """Take a base snapshot on the first endpoint with backup enabled. Print its revision when done."""
     check_argument_count(arguments, 0, "backup now does not accept any arguments")
-    client = open_client(options)
+    client = open_quiet_client(options)
     client.printer.require_format("simple", "json")
     with Progress("Taking a base snapshot", in_bytes=False):
         base = _make_base(client)

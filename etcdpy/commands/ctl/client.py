@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -178,6 +178,12 @@ def open_client(options: Options, *, authenticate: bool = True) -> CommandClient
     if authenticate:
         client.authenticate()
     return client
+
+
+def open_quiet_client(options: Options, *, authenticate: bool = True) -> CommandClient:
+    """Like `open_client`, but ask for the password on standard error. etcdctl uses standard output."""
+    with redirect_stdout(sys.stderr):
+        return open_client(options, authenticate=authenticate)
 
 
 def create_client(

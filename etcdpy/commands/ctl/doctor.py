@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
-from etcdpy.commands.ctl.client import open_client
+from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
 from etcdpy.commands.ctl.printer import Output, write
@@ -29,7 +29,7 @@ HASH_TIMEOUT_S_MIN: Final = 60.0
 def doctor(arguments: Sequence[str], options: Options) -> None:
     """Examine the cluster and print the findings. The most severe finding determines the exit code."""
     check_argument_count(arguments, 0, "doctor command accepts no arguments; use --endpoints")
-    with closing(open_client(options, authenticate=False)) as client:
+    with closing(open_quiet_client(options, authenticate=False)) as client:
         printer, settings = client.printer, client.settings
     printer.require_format("simple", "table", "json")
     if client.command_timeout <= 0 or settings.dial_timeout <= 0:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import sys
-from contextlib import closing, redirect_stdout
+from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import FIRST_KEY, prefix_end
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.ctl.client import open_client
+from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
@@ -32,8 +31,7 @@ def list_level(arguments: Sequence[str], options: Options) -> None:
     if len(arguments) > 1:
         raise CommandError("ls command accepts one prefix at most", EXIT_BAD_ARGUMENTS)
     prefix = text_bytes(arguments[0]) if arguments else b""
-    with redirect_stdout(sys.stderr):  # keeps the password prompt out of the list
-        client = open_client(options)
+    client = open_quiet_client(options)
     with closing(client):
         printer = client.printer
         printer.require_format("simple", "json")

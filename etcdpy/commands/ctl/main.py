@@ -9,6 +9,7 @@ import io
 import os
 import signal
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
@@ -22,6 +23,8 @@ from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from _typeshed import ReadableBuffer
+
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
@@ -32,6 +35,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     forget_failures()
     try:
         invocation = _parse(sys.argv[1:] if argv is None else argv)
+        if invocation.command.is_addition and hasattr(signal, "SIGPIPE"):
+            # A closed socket or standard error must not end these halfway. `write` handles standard output.
+            signal.signal(signal.SIGPIPE, signal.SIG_IGN)
         if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
             sys.stderr.write(f"Warning: {SLOW_CHECKSUMS}\n")
         invocation.run()
@@ -60,6 +66,9 @@ def run() -> None:
         if isinstance(stream, io.TextIOWrapper):
             # Like a Go program, write UTF-8 and LF on every platform
             stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
+    if isinstance(sys.stderr, io.TextIOWrapper) and hasattr(signal, "SIGPIPE"):
+        messages = io.BufferedWriter(_MessageFile(sys.stderr.fileno(), "w", closefd=False))
+        sys.stderr = io.TextIOWrapper(messages, "utf-8", "backslashreplace", "\n", line_buffering=True)
     code = main()
     try:
         sys.stdout.flush()
@@ -67,6 +76,16 @@ def run() -> None:
         code = code or EXIT_ERROR
     sys.stderr.flush()
     os._exit(code)
+
+
+class _MessageFile(io.FileIO):
+    """Standard error. It discards what it cannot write, so that a lost terminal or pipe stops no work."""
+
+    def write(self, data: ReadableBuffer) -> int:
+        with suppress(OSError):
+            if written := super().write(data):
+                return written
+        return memoryview(data).nbytes
 
 
 def _parse(argv: Sequence[str]) -> Invocation:

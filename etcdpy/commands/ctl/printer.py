@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import errno
 import os
+import signal
 import sys
 from dataclasses import dataclass
+from threading import current_thread, main_thread
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
@@ -89,10 +91,10 @@ class Printer:
         return b"".join(map(self.format_pair, pairs))
 
 
-def write(text: bytes | str) -> None:
+def write(text: bytes | str, *, may_exit: bool = True) -> None:
     """Write to standard output and flush it, because another program may be waiting for the output.
 
-    Raises CommandError.
+    A closed pipe ends the process in silence, if `may_exit`. Other failures raise CommandError.
     """
     data = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
     try:
@@ -105,7 +107,10 @@ def write(text: bytes | str) -> None:
             data = data[written:]
         sys.stdout.buffer.flush()
     except OSError as error:
-        if error.errno in (errno.EPIPE, errno.EINVAL):  # a broken pipe on Windows, which has no SIGPIPE
+        if may_exit and error.errno in (errno.EPIPE, errno.EINVAL):  # EINVAL is a broken pipe on Windows
+            if hasattr(signal, "SIGPIPE") and current_thread() is main_thread():
+                signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+                signal.raise_signal(signal.SIGPIPE)
             os._exit(EXIT_ERROR)
         raise CommandError(f"write /dev/stdout: {(error.strerror or '').lower()}") from error
 

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Unimplemented
+from etcdpy.client.etcdctl_settings import variable_name
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.client import command_errors, open_client
+from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.help_texts import NAME
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.commands.ctl.usage_ranges import report_from_ranges
@@ -31,9 +33,11 @@ if TYPE_CHECKING:
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`. A forwarded scan would reveal keys outside
 # the proxy's namespace.
 SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResponse)
+CLUSTER_FLAGS: Final = ("endpoints", "discovery-srv", "discovery-srv-name")
 # Flags that are copied into suggested commands. Passwords and tokens are excluded.
 CONNECTION_FLAGS: Final = (
-    *("endpoints", "discovery-srv", "discovery-srv-name", "cacert", "cert", "key", "user", "dial-timeout"),
+    *CLUSTER_FLAGS,
+    *("cacert", "cert", "key", "user", "dial-timeout"),
     *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify", "proxy-from-env"),
 )
 
@@ -48,7 +52,7 @@ class ScanProgress(Progress):
 def usage(arguments: Sequence[str], options: Options) -> None:
     """Print the usage report for the first endpoint that responds."""
     request = _parse_request(arguments, options)
-    client = open_client(options)
+    client = open_quiet_client(options)
     client.printer.require_format("simple", "table", "json")
     # The scan has no timeout by default, so use a Status RPC to find a responsive endpoint first.
     client.call(rpcs.STATUS, pb.StatusRequest())
@@ -60,6 +64,8 @@ def usage(arguments: Sequence[str], options: Options) -> None:
         client.printer.show(Output(json=lambda: {"endpoint": endpoint, **report_json(report, program)}))
     else:
         is_table = client.printer.format == "table"
+        if variables := cluster_variables(client.options):
+            program = ["env", *(f"{name}={text}" for name, text in variables.items()), *program]
         write(report_text(report, endpoint, program, has_borders=is_table, is_hex=client.printer.hex))
 
 
@@ -106,6 +112,20 @@ def connection_flags(options: Options) -> Iterator[str]:
     """Yield the connection flags of this command line, for use in a suggested command."""
     for name in CONNECTION_FLAGS:
         if name in options.given:
-            value = options.values[name]
-            text = value_text(tuple(map(hide_in_setting, value)) if isinstance(value, tuple) else value)
+            text = flag_text(options, name)
             yield f"--{name}={text.partition(':')[0] if name == 'user' else text}"
+
+
+def cluster_variables(options: Options) -> dict[str, str]:
+    """Return the environment variables that have chosen the cluster. `options` must be those of a client.
+
+    A suggested command repeats them as variables, because a flag conflicts with its variable.
+    """
+    names = (name for name in CLUSTER_FLAGS if variable_name(name) in os.environ)
+    return {variable_name(name): flag_text(options, name) for name in names}
+
+
+def flag_text(options: Options, name: str) -> str:
+    """Return the value of a flag as it is typed, without the passwords in a list of URLs."""
+    value = options.values[name]
+    return value_text(tuple(map(hide_in_setting, value)) if isinstance(value, tuple) else value)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from contextlib import closing, redirect_stdout
+from contextlib import closing
 from dataclasses import replace
 from tempfile import SpooledTemporaryFile
 from typing import IO, TYPE_CHECKING, Final
@@ -12,7 +12,7 @@ from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.report import count_text
-from etcdpy.commands.ctl.client import command_errors, open_client
+from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.output import as_base64, as_text
@@ -44,8 +44,7 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     prefix = text_bytes(arguments[0])
     if options.text("write-out") == "yaml":
         options = replace(options, values={**options.values, "write-out": "simple"})
-    with redirect_stdout(sys.stderr):  # keeps the password prompt out of the file
-        client = open_client(options)
+    client = open_quiet_client(options)
     try:
         with closing(client), command_errors(), _temporary_file() as text:
             client.printer.require_format("simple", "json")
