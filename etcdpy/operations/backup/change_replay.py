@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.authors import Authors
 from etcdpy.operations.backup.bases import opened_base
+from etcdpy.operations.backup.errors import MissingError
 from etcdpy.operations.backup.replay import apply_segment, explained_failures
 from etcdpy.operations.backup.workspace import workspace
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
     from etcdpy.operations.backup.progress import ShowProgress
+    from etcdpy.operations.backup.replay import Replay
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
@@ -42,6 +44,22 @@ def replay_changes(
     ):
         last = timeline.log.last_header()
         yield ChangeReplay(state, Authors(state, last.uncertain_times if last else ()), is_selected)
+
+
+def replay_rest(
+    replay: Replay, is_selected: Callable[[bytes], bool], on_change: OnChange, progress: ShowProgress
+) -> None:
+    """Continue a replay up to the end of the log, or to a gap in it. Raises BackupError."""
+    changes = ChangeReplay(replay.state, Authors(replay.state, ()), is_selected)
+    end = replay.timeline.newest() or replay.mark
+    with (
+        explained_failures(None),
+        suppress(MissingError),
+        progress("Replaying the later changes", end.index - replay.index, in_bytes=False) as shown,
+    ):
+        for header, entries in replay.timeline.log.entries(replay.index, end.index):
+            changes.apply(header, entries, on_change)
+            shown.advance(len(entries))
 
 
 class ChangeReplay:

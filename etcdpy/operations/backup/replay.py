@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from etcdpy.operations.backup.applying import NO_LIMIT, Replayer
 from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
-from etcdpy.operations.backup.moments import choose_files
+from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.progress import no_progress
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.server.base.errors import UnreadableEntry
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.decision import Choice
     from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
-    from etcdpy.operations.backup.moments import Moment
     from etcdpy.operations.backup.progress import ShowProgress
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
@@ -89,6 +88,25 @@ def replayed(
                 except DamagedError as error:
                     choice = _choose_without(error, timeline, moment, choice)
         yield replay
+
+
+def continue_replay(replay: Replay, revision: int, progress: ShowProgress = no_progress) -> None:
+    """Advance the state of a replay to a later revision. Its `mark` and `time_warnings` do not follow.
+
+    Raises BackupError. The state is then unusable.
+    """
+    timeline, replayer = replay.timeline, Replayer(replay.state)
+    last_index = choose_files(timeline, Moment(revision=revision)).last_index
+    with (
+        explained_failures(None),
+        progress("Replaying the log", last_index - replay.index, in_bytes=False) as shown,
+    ):
+        for header, entries in timeline.log.entries(replay.index, last_index):
+            apply_segment(replayer, header, entries, revision)
+            shown.advance(len(entries))
+        replayer.finish()
+    if replay.revision != revision:
+        raise NotRestorableError(f"the log does not lead to revision {revision}\n{timeline.describe()}")
 
 
 def apply_segment(
