@@ -263,7 +263,14 @@ DOCTOR: Final = _command(
 BACKUP: Final = Command(
     "backup",
     "Manages the continuous backup of members with --backup-url",
-    commands=(_command("backup now", "Takes a base snapshot, waits and prints its revision", "backup.now"),),
+    commands=(
+        _command(
+            "backup now",
+            "Takes a base snapshot, waits and prints its revision",
+            "backup.now",
+            is_addition=True,
+        ),
+    ),
     parents=(NAME,),
     title=MAINTENANCE,
     is_addition=True,
@@ -279,8 +286,8 @@ HISTORY: Final = _command(
     is_addition=True,
 )
 ROLLBACK: Final = _command(
-    "rollback <key> [--prefix] --to-rev=<revision>",
-    "Restores a key or prefix to an earlier revision, using new writes",
+    "rollback <key> [--prefix] (--revert=<first>[-<last>] | --to-rev=<revision>)",
+    "Undoes changes of a key or prefix, using new writes",
     "rollback.command.rollback",
     flags.ROLLBACK,
     long=help_texts.ROLLBACK,

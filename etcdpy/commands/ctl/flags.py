@@ -214,6 +214,7 @@ HISTORY: Final = (
     Flag("prefix", False, "Show the changes of all keys with this prefix"),
     Flag("limit", 20, "Maximum number of rows; 0 shows all"),
     Flag("values", False, "Also show the value of each put"),
+    Flag("diff", False, "Show how each change has altered the value"),
     Flag("since", "", "Earliest time (2026-12-24T18:00:00Z) or age (10m) to show; needs --from-backup"),
     *ARCHIVE,
 )
@@ -223,10 +224,12 @@ CONFIRMATION: Final = (
 )
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
+    Flag("revert", "", "Revision (17) or revisions (17-20) to undo; later changes are kept"),
     Flag("to-rev", 0, "Revision to roll back to"),
     Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
     *ARCHIVE,
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
+    Flag("diff", False, "Show how the values differ"),
     *CONFIRMATION,
 )
 DUMP: Final = (Flag("rev", 0, "Revision to read (default: current revision)"),)
@@ -237,6 +240,8 @@ APPLY: Final = (
     Flag("format", "dump", "Format of the file (dump, tree, env, dir, etcdctl, consul)"),
     Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
     Flag("atomic", False, "Make all changes in one transaction, or none"),
+    Flag("max-deletes", 0, "Write nothing if more keys would be deleted (default: no limit)"),
+    Flag("unchanged-since", 0, "Write nothing if that would overwrite a change after this revision"),
     Flag("check", False, "Write nothing, and exit with 6 if the keys differ from the file"),
     *CONFIRMATION,
 )

@@ -100,7 +100,10 @@ HISTORY_EXAMPLES: Final = f"""  # Show the last changes of a key, with their val
   # Show who has changed keys under /app/ in the last two hours
   {NAME} history /app/ --prefix --from-backup=file:///backup --since=2h"""
 
-ROLLBACK: Final = """Restores a key, or all keys with a prefix, to an earlier revision.
+ROLLBACK: Final = """Undoes changes of a key, or of all keys with a prefix.
+
+--revert undoes only what those revisions have changed. A key that has got another value since is a conflict:
+it is left alone, and the exit code is 1. --to-rev undoes all changes after a revision.
 
 The command lists the keys that it would create, change and delete, and asks for confirmation. The changes are
 new writes, so watchers see them and other keys are unaffected. The old values come from the cluster's history
@@ -110,7 +113,7 @@ A key is skipped if its old or current version has a lease, or if it changes dur
 rollback needs several transactions; if it is interrupted, resume it with the command that it printed."""
 
 ROLLBACK_EXAMPLES: Final = f"""  # Undo a deletion made at revision 1043
-  {NAME} rollback /app/ --prefix --to-rev=1042
+  {NAME} rollback /app/ --prefix --revert=1043
 
   # Preview a rollback to a point in time that the cluster has already compacted
   {NAME} rollback /app/ --prefix --from-backup=file:///backup --to-time=2026-12-24T18:00:00Z --dry-run"""

@@ -173,7 +173,7 @@ def test_preview_check_result_and_undo(scene):
     preview = (
         f"1 key to delete.\ndelete    {root}extra\n    -x\ncreate    {root}new\n    +n\n"
         f"change    {root}changed\n    -red\n    +blue\n"
-        f"Under {root}: 1 to create, 1 to change, 1 to delete.\nEqual: 1 key.\n"
+        f"Endpoints: {scene.endpoint}\nUnder {root}: 1 to create, 1 to change, 1 to delete.\nEqual: 1 key.\n"
     )
     assert (scene.apply("--prune", "--diff", "--check", "--yes", code=6), scene.errors) == (preview, "")
     assert scene.apply("--prune", "--diff", "--dry-run", "--yes").startswith(preview)
@@ -185,7 +185,7 @@ def test_preview_check_result_and_undo(scene):
     assert scene.revision == now
 
     undo = scene.apply("--prune", "--yes", "--atomic").splitlines()[-1]
-    assert undo.endswith(f" rollback {root} --prefix --to-rev={now} --unchanged-since={now + 1}")
+    assert undo.endswith(f" rollback {root} --prefix --revert={now + 1}")
     assert scene.keys == {"changed": "blue", "same": "1", "new": "n"}
     assert scene.client.get(scene.root + b"same").kvs[0].version == 1
     assert scene.client.get(scene.root[:-1] + b"0").value == b"outside"
@@ -313,7 +313,9 @@ def test_an_interrupted_run_converges(scene, cause):
         scene.on_write = [lambda send: lose(send()), *[lose] * writer.FAILURES_MAX]
     report = scene.report("-y", code=5 if cause == "signal" else 1)
     assert (len(scene.keys), report["transactions"]) == (OPERATIONS, 1)
-    assert "rollback" in report["undo_command"]
+    assert (report["outcome"], bool(report["undo_command"])) == (
+        ("changed", True) if cause == "signal" else ("unknown", False)
+    )
     assert "Run the command again" in scene.errors
     scene.apply("-y")
     assert [pair.version for pair in scene.client.get(prefix(scene.root))] == [1] * len(TWENTY)
@@ -370,7 +372,7 @@ def test_permissions(scene):
     ],
 )
 def test_invalid_input_needs_no_connection(text, line, code, error, tmp_path, capfd, monkeypatch):
-    monkeypatch.setattr(steps, "open_client", None)
+    monkeypatch.setattr(steps, "open_quiet_client", None)
     scene = FileScene("", None, tmp_path, capfd, monkeypatch)
     scene.file.write_text(text)
     assert (

@@ -158,8 +158,9 @@ def test_rollback_finds_a_forbidden_key_by_bisection(monkeypatch):
         pending_sizes=lambda: [1] * len(keys),
     )
     monkeypatch.setattr(limits, "_send", send)
-    assert limits.find_forbidden_key(None, plan, limits.Limits(128, 1000)) == b"100"
-    assert len(probes) == 2 + 7
+    history = SimpleNamespace(client=SimpleNamespace(settings=SimpleNamespace(user="alice")))
+    assert limits.find_forbidden_key(history, plan, limits.Limits(128, 1000)) == b"100"
+    assert len(probes) == 1 + 7
 
 
 def test_watch_ends_at_a_response_above_the_limit(server, client, monkeypatch, capfd):

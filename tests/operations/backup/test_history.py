@@ -68,7 +68,7 @@ def test_a_large_deletion_is_one_row_and_its_command_undoes_only_that(scene):
     root = scene.root.decode()
     assert lines[1].split(None, 2) == [str(deleted), "delete", f"11 keys, from {root}k0000 to {root}k0010"]
     words = shlex.split(lines[-1])
-    assert words[-2:] == [f"--to-rev={deleted - 1}", f"--unchanged-since={deleted}"]
+    assert words[-1] == f"--revert={deleted}"
     scene.put(k0003="later")
     scene.run(*words[1:], "--yes")
     assert scene.keys == before | {"k0003": "later"}
@@ -101,7 +101,7 @@ def test_a_quiet_key_is_found_and_a_key_without_history_ends(scene, monkeypatch)
     assert history(scene, "--limit=1", key="quiet")["rows"] == [(written, "put", "quiet")]
     assert history(scene, "--limit=1", key="gone")["rows"] == [(deleted, "delete", "gone")]
     never = history(scene, key="never")
-    assert (never["rows"], never["command"], never["notes"]) == ([], None, [])
+    assert (never["rows"], never["command"], never["revert_command"]) == ([], None, None)
 
     scene.client.compact(deleted)
     text = history_text(scene, key="quiet")

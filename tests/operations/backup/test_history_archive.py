@@ -165,7 +165,7 @@ def test_the_cluster_supplies_what_the_archive_lacks(start, url, tmp_path):
         f"has a gap. Neither archive nor cluster has revisions {lost} to {lost}: {segment} is missing" in text
     )
     assert f"The history begins after revision {early}." in text
-    assert text.splitlines()[-1].startswith(f"No command can undo only revision {kept}")
+    assert f"--revert={kept} --from-backup=" in text.splitlines()[-1]
     # A single key's own revision shows that the gap has not changed it.
     assert f"--to-rev={early} --unchanged-since={newest}" in history(scene, source, key="a")["command"]
 

@@ -112,7 +112,7 @@ def test_preview_dry_run_and_result(scene):
     root = scene.root.decode()
     preview = (
         f"create    {root}deleted\ncreate    {root}empty\ncreate    {root}\\xff\\x0a\n"
-        f"change    {root}changed\ndelete    {root}new\n"
+        f"change    {root}changed\ndelete    {root}new\nEndpoints: {scene.endpoint}\n"
         f"Back to revision {then}: 3 to create, 1 to change, 1 to delete.\nThis is one transaction.\n"
     )
     assert scene.text(then, "--dry-run", "--yes").startswith(preview)
@@ -129,10 +129,10 @@ def test_preview_dry_run_and_result(scene):
 
     output = scene.text(then, "--yes")
     assert output.startswith(preview)
-    assert output.endswith(f"Put back: 5 keys, in 1 transaction, up to revision {now + 1}.\n")
+    assert f"Put back: 5 keys, in 1 transaction, up to revision {now + 1}.\nTo undo this:\n" in output
     assert (scene.keys, scene.revision) == (before, now + 1)
     assert scene.client.get(scene.root[:-1] + b"0").value == b"outside"
-    assert scene.text(then) == f"Back to revision {then}: nothing to do.\n"
+    assert scene.text(then) == f"Endpoints: {scene.endpoint}\nBack to revision {then}: nothing to do.\n"
 
 
 def test_one_key_without_its_longer_neighbours(scene):
@@ -294,7 +294,8 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
     scene.on_write = [interrupt(scene)] if cause == "signal" else [lambda send: send(), *[fail] * 20]
     report = scene.json(then, "--yes", code=5 if cause == "signal" else 1)
     assert (report["status"], report["keys"]["created"]) == ("incomplete", list(TWELVE)[:OPERATIONS])
-    assert scene.errors.endswith(f"Continue with:\n  {report['command']}\n")
+    assert f"Continue with:\n  {report['command']}\n" in scene.errors
+    assert report["outcome"] == ("unknown" if cause == "lost responses" else "changed")
     assert len(scene.on_write) == {"signal": 0, "no space": 19}.get(cause, 20 - writer.FAILURES_MAX)
 
     scene.on_write = []
@@ -455,6 +456,12 @@ def test_permissions_are_checked_before_the_first_write(scene):
         ("k --to-rev=-3", "--to-rev must be a revision"),
         ("k --to-rev=3 --unchanged-since=0", "--unchanged-since must be a revision"),
         ("k", "--to-rev is missing"),
+        *(
+            (f"k --revert={one}", "--revert must be")
+            for one in ("", "0", "-3", "3-", "4-3", "3..4", "9" * 20)
+        ),
+        ("k --revert=3 --to-rev=2", "at the same time"),
+        ("k --revert=3 --unchanged-since=3", "at the same time"),
         ("--to-rev=3 --prefix", "needs one argument"),
         ("a b --to-rev=3", "needs one argument"),
         ("'' --to-rev=3", "the key is empty"),
@@ -465,7 +472,7 @@ def test_permissions_are_checked_before_the_first_write(scene):
     ],
 )
 def test_invalid_command_lines_need_no_connection(line, text, capfd, monkeypatch):
-    monkeypatch.setattr(steps, "open_client", None)
+    monkeypatch.setattr(steps, "open_quiet_client", None)
     scene = Scene("", None, "", capfd, monkeypatch)
     scene.run("rollback", *shlex.split(line), "--yes", code=128)
     assert text in scene.errors

@@ -85,8 +85,7 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     assert scene.keys == {key: value for key, value in before.items() if key not in ("lock", "k0")}
 
     scene.client.compact(scene.revision)
-    scene.run(*preview["command"].split()[1:], "--yes", code=1)
-    assert "start again without --unchanged-since" in scene.errors
+    assert scene.repeat(preview, "--yes")["keys"] == report["keys"]
     scene.text(first, *source, "--yes")
     assert scene.keys == {"a": "1", "\xff": "1"}
 

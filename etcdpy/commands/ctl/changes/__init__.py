@@ -8,6 +8,8 @@ that the target is compared with; keys modified after the baseline are skipped.
     plan            stores the differences between target and baseline
     plan_watch      tracks all changes after the baseline
     limits          probes the server's limits, and splits the differences into transactions
-    writer          sends the transactions
+    problems        finds missing permissions and space before the first write
+    writer          sends the transactions; `signals` defers signals meanwhile
     report          prints the preview and the result; `diff` shows values
+    suggestions     builds the commands that the output suggests
 """

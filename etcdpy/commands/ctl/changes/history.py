@@ -10,15 +10,16 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError
 from etcdpy.client.keys import FIRST_KEY, prefix_end
+from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import Event, KeyValue
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from etcdpy.commands.ctl.client import CommandClient
     from etcdpy.commands.ctl.range_pages import Read
-    from etcdpy.proto.kv_pb2 import KeyValue
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
@@ -44,6 +45,14 @@ class Selection:
     def contains(self, key: bytes) -> bool:
         """Return whether a key is selected."""
         return key.startswith(self.key) if self.is_prefix else key == self.key
+
+    def prefix_hints(self, *, has_findings: bool) -> list[str]:
+        """Return a note if a single key is selected, and the user may have meant a prefix."""
+        if self.is_prefix or (has_findings and not self.key.endswith(b"/")):
+            return []
+        return [
+            "This covers only the key with exactly that name. For all keys that begin with it, add --prefix."
+        ]
 
     def read(self, read: Read) -> Iterator[KeyValue]:
         """Yield the keys in order."""
@@ -81,6 +90,11 @@ class History:
             return False
         return True
 
+    def check_past(self, flag: str, revision: int) -> None:
+        """Raise CommandError if the cluster has not reached the revision of a flag."""
+        if revision > (current := self.header().revision):
+            raise CommandError(f"--{flag}={revision} is a future revision; the cluster is at {current}")
+
     def oldest_revision(self) -> int:
         """Return the oldest revision that can be read."""
         return bisect_left(range(self.header().revision), True, 1, key=self.has)
@@ -104,3 +118,12 @@ def side_by_side(
             one = next(lefts, None)
         if in_right:
             other = next(rights, None)
+
+
+def net_events(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> Iterator[Event]:
+    """Yield the last write of each key that differs between two states. A deletion lacks its revision."""
+    for key, old, new in side_by_side(earlier, later):
+        if new is None:
+            yield Event(type=Event.DELETE, kv=KeyValue(key=key))
+        elif old is None or old.mod_revision != new.mod_revision:
+            yield Event(type=Event.PUT, kv=new)

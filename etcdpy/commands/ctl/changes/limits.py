@@ -21,6 +21,7 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from etcdpy.client.settings import Settings
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Change, Plan
 
@@ -88,11 +89,11 @@ def find_oversized_change(history: History, plan: Plan, limits: Limits) -> Chang
     if change is None or change.size <= limits.size:
         return None
     # Pad a deletion to the size of the real transaction, so that a value just below the limit is accepted.
-    probe = pb.TxnRequest(
-        compare=[_never(change.key)], success=[_deletion(change.key, bytes(len(change.value)))]
-    )
-    length = max(len(change.value) + transaction([change]).ByteSize() - probe.ByteSize(), 0)
-    probe.success[0].request_delete_range.range_end = change.key.ljust(length, b"\0")[:length]
+    # A comparison of revisions ignores `value` and uses 0. Padding a key would need another permission.
+    probe = pb.TxnRequest(compare=[_never(change.key)], success=[_deletion(change.key)])
+    probe.compare[0].value = bytes(len(change.value))
+    length = len(change.value) + transaction([change]).ByteSize() - probe.ByteSize()
+    probe.compare[0].value = bytes(max(length, 0))
     return None if _fits(history, probe) else change
 
 
@@ -111,7 +112,10 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
         return True
 
     first, last = plan.pending_bounds()
-    if may_write([first], b"" if first == last else last + b"\0"):
+    # One range is quicker, but covers other keys too. Its refusal would set off an alert in an audit log.
+    if not _may_be_restricted(history.client.settings) and may_write(
+        [first], b"" if first == last else last + b"\0"
+    ):
         return None
     changes = plan.pending()
     for count in limits.divide(plan.pending_sizes()):
@@ -122,6 +126,12 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
                 keys = keys[half:] if may_write(keys[:half]) else keys[:half]
             return keys[0]
     return None
+
+
+def _may_be_restricted(settings: Settings) -> bool:
+    if settings.user:
+        return settings.user != "root"
+    return bool(settings.token or (settings.tls and settings.tls.cert))
 
 
 def _fits(history: History, request: pb.TxnRequest) -> bool:

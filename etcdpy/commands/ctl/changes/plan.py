@@ -24,7 +24,7 @@ OVERHEAD_BYTES: Final = 48
 _SCHEMA: Final = """
     PRAGMA journal_mode = OFF;
     CREATE TABLE changes (id INTEGER PRIMARY KEY, action, state, mod_revision, size, key UNIQUE);
-    CREATE TABLE old_values (id INTEGER PRIMARY KEY, value);
+    CREATE TABLE old_values (id INTEGER PRIMARY KEY, value, replaced);
 """
 
 
@@ -44,7 +44,7 @@ class KeyState(IntEnum):
     RESTORED = 1
     """The key's last write after the baseline restored its target state."""
     MODIFIED = 2
-    """The key's last write after the baseline did not restore its target state."""
+    """The key's last write after the baseline did not restore its target state, or it has a conflict."""
     LEASED = 3
     TOO_LARGE = 4
     KEPT = 5
@@ -63,9 +63,14 @@ class Change(NamedTuple):
 
 
 class Plan:
-    """The keys that differ between target and baseline. Not thread-safe. Methods may raise sqlite3.Error."""
+    """The keys that differ between target and baseline. Not thread-safe. Methods may raise sqlite3.Error.
 
-    def __init__(self) -> None:
+    Attributes:
+        keeps_replaced_values: whether the plan also stores the baseline's values, for `values`.
+    """
+
+    def __init__(self, *, keeps_replaced_values: bool = False) -> None:
+        self.keeps_replaced_values = keeps_replaced_values
         self._database = sqlite3.connect("", check_same_thread=False)
         self._database.executescript(_SCHEMA)
 
@@ -73,9 +78,10 @@ class Plan:
         """Delete the database."""
         self._database.close()
 
-    def add(self, key: bytes, then: KeyValue | None, now: KeyValue | None) -> None:
+    def add(
+        self, key: bytes, then: KeyValue | None, now: KeyValue | None, state: KeyState = KeyState.PENDING
+    ) -> None:
         """Add a key if its target (`then`) and baseline (`now`) states differ. Keys must arrive sorted."""
-        state = KeyState.PENDING
         if (then is not None and then.lease) or (now is not None and now.lease):
             action, state, then = WriteKind.NONE, KeyState.LEASED, None
         elif then is None:
@@ -87,15 +93,22 @@ class Plan:
         else:
             return
         value = b"" if then is None else then.value
-        self._insert(key, action, state, 0 if now is None else now.mod_revision, value)
+        replaced = now.value if self.keeps_replaced_values and now is not None else None
+        self._insert(key, action, state, 0 if now is None else now.mod_revision, value, replaced)
 
     def _insert(
-        self, key: bytes, action: WriteKind, state: KeyState, mod_revision: int = 0, value: bytes = b""
+        self,
+        key: bytes,
+        action: WriteKind,
+        state: KeyState,
+        mod_revision: int = 0,
+        value: bytes = b"",
+        replaced: bytes | None = None,
     ) -> None:
         size = OVERHEAD_BYTES + 2 * len(key) + len(value)
         row = (int(action), int(state), mod_revision, size, key)
         added = self._database.execute("INSERT INTO changes VALUES (NULL, ?, ?, ?, ?, ?)", row)
-        self._database.execute("INSERT INTO old_values VALUES (?, ?)", (added.lastrowid, value))
+        self._database.execute("INSERT INTO old_values VALUES (?, ?, ?)", (added.lastrowid, value, replaced))
 
     def record(self, event: Event) -> bool:
         """Record a write made after the baseline. Return whether it restored one of the plan's keys."""
@@ -133,6 +146,14 @@ class Plan:
         query = "SELECT size FROM changes WHERE state = ? ORDER BY id"
         return (size for (size,) in self._database.execute(query, (int(KeyState.PENDING),)))
 
+    def pending_puts(self) -> tuple[int, int]:
+        """Return the number of pending puts, and the bytes of their keys and values."""
+        query = "SELECT count(*), total(size - length(key) - ?) FROM changes WHERE state = ? AND action != ?"
+        count, size = self._database.execute(
+            query, (OVERHEAD_BYTES, KeyState.PENDING, WriteKind.DELETE)
+        ).fetchone()
+        return count, int(size)
+
     def pending_bounds(self) -> tuple[bytes, bytes]:
         """Return the first and the last pending key. At least one change must be pending."""
         query = "SELECT min(key), max(key) FROM changes WHERE state = ?"
@@ -143,6 +164,19 @@ class Plan:
         """Yield the keys in the given state, in order, optionally filtered by `action`."""
         query = "SELECT key FROM changes WHERE state = ? AND action = coalesce(?, action) ORDER BY id"
         return (key for (key,) in self._database.execute(query, (state, action)))
+
+    def values(
+        self, state: KeyState, action: WriteKind
+    ) -> Iterator[tuple[bytes, bytes | None, bytes | None]]:
+        """Yield each such key with its replaced value and its target value. None stands for absence."""
+        query = """SELECT key, replaced, value FROM changes JOIN old_values USING (id)
+            WHERE state = ? AND action = ? ORDER BY id"""
+        for key, replaced, value in self._database.execute(query, (state, action)):
+            yield key, replaced, None if action is WriteKind.DELETE else value
+
+    def is_empty(self) -> bool:
+        """Return whether the plan has no key, in any state."""
+        return self._database.execute("SELECT id FROM changes LIMIT 1").fetchone() is None
 
     def count(self, state: KeyState, action: WriteKind | None = None) -> int:
         """Return the number of keys in the given state, optionally filtered by `action`."""

@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Final, Self
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import Event
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Change, Plan
-    from etcdpy.proto.kv_pb2 import Event
 
 # Interval between progress requests. We repeat them because the server ignores them while the watch lags.
 PROGRESS_INTERVAL_S: Final = 0.1
@@ -42,11 +42,14 @@ class Attempt:
 
     Attributes:
         first_writes: the revision of the first reported write to each key.
+        is_lost: whether the request has ended with an error that leaves its outcome open.
     """
 
     def __init__(self, changes: Sequence[Change]) -> None:
         self._mod_revisions = {change.key: change.mod_revision for change in changes}
         self.first_writes: dict[bytes, int] = {}
+        self.is_lost = False
+        self._failing_keys: set[bytes] = set()  # their comparisons are false now
         self._matches: Counter[int] = Counter()
 
     def record(self, event: Event, *, is_restored: bool) -> None:
@@ -54,10 +57,22 @@ class Attempt:
         pair = event.kv
         if (mod_revision := self._mod_revisions.get(pair.key)) is not None:
             is_first = self.first_writes.setdefault(pair.key, pair.mod_revision) == pair.mod_revision
+            if mod_revision or event.type == Event.PUT:
+                self._failing_keys.add(pair.key)
+            else:
+                self._failing_keys.discard(pair.key)
             # If the key was already written after the baseline, our comparison can succeed only if the key
             # was absent at the baseline and has since been deleted again.
             if is_restored and (is_first if mod_revision else pair.version == 1):
                 self._matches[pair.mod_revision] += 1
+
+    @property
+    def first_key(self) -> bytes:
+        return next(iter(self._mod_revisions))
+
+    def may_commit_after(self, revision: int) -> bool:
+        """Return whether this can take effect after `revision`, up to which all writes are recorded."""
+        return self.is_lost and (not self._failing_keys or max(self._matches, default=0) > revision)
 
     def find_revision(self) -> int:
         """Return the first revision that contains all of this transaction's writes, or 0 if there is none."""
@@ -88,6 +103,7 @@ class PlanWatch:
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
         self._watch = ResumingWatch(history.client, request, renews_token=True, is_limited=False)
+        self._written_revisions: set[int] = set()  # from the first attempt on
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
@@ -130,6 +146,11 @@ class PlanWatch:
                     self._watch.request_progress()
                 self.lock.wait_for(lambda: self.revision >= current, PROGRESS_INTERVAL_S)
 
+    def has_other_writes(self, own_revisions: Collection[int]) -> bool:
+        """Return whether other clients have written between the first and the last of these revisions."""
+        first, last = min(own_revisions), max(own_revisions)
+        return any(first < one < last and one not in own_revisions for one in self._written_revisions)
+
     def check(self) -> None:
         """Raise the error that has ended the watch, if any."""
         if self._error is not None:
@@ -154,6 +175,8 @@ class PlanWatch:
             raise WatchEnded(response.cancel_reason or "the server has cancelled the watch")
         for event in response.events:
             is_restored = self._plan.record(event)
+            if (self.attempts or self._written_revisions) and not event.kv.lease:
+                self._written_revisions.add(event.kv.mod_revision)
             for attempt in self.attempts:
                 attempt.record(event, is_restored=is_restored)
         if response.events:

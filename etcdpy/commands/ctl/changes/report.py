@@ -5,19 +5,25 @@ from __future__ import annotations
 import base64
 import sys
 from abc import ABC, abstractmethod
-from itertools import islice
+from itertools import chain, islice, product, starmap
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from etcdpy.commands.commandline.go_text import json_text
+from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
+from etcdpy.commands.ctl.changes.suggestions import revert_command
 from etcdpy.commands.ctl.printer import write
+from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
+    from etcdpy.commands.commandline.errors import CommandError
+    from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.printer import Printer
+    from etcdpy.commands.ctl.changes.problems import Problem
 
 # Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20
@@ -29,6 +35,7 @@ SKIPS: Final = {
     KeyState.MODIFIED: ("modified", "modified", "Skipped, because of a change after revision {baseline}"),
     KeyState.TOO_LARGE: ("too_large", "too large", "Not written, because of the request size limit"),
 }
+_FAILED: Final = (KeyState.MODIFIED, KeyState.TOO_LARGE)
 
 
 class PlanReport(ABC):
@@ -41,6 +48,10 @@ class PlanReport(ABC):
         incomplete: the sentence that follows an error between two transactions.
         resume_advice: how to continue after such an error.
         restart_advice: how to start again after a compaction.
+        problems: the objections to the plan.
+        outcome: `unchanged`, `changed`, or `unknown` if a transaction may still commit.
+        revert_command: the command line that undoes this run's writes, once all of them are known.
+        undo_notes: remarks about that command.
     """
 
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = SKIPS
@@ -48,11 +59,22 @@ class PlanReport(ABC):
     incomplete: ClassVar[str]
     restart_advice: ClassVar[str]
 
-    def __init__(self, printer: Printer, plan: Plan, baseline: int, resume_advice: str) -> None:
-        self.printer = printer
+    def __init__(self, history: History, plan: Plan, baseline: int, resume_advice: str) -> None:
+        self.history = history
+        self.printer = history.client.printer
         self.plan = plan
         self.baseline = baseline
         self.resume_advice = resume_advice
+        self.problems: list[Problem] = []
+        self.outcome = "unchanged"
+        self.revert_command: str | None = None
+        self.undo_notes: list[str] = []
+        self._endpoints = list(map(hide_in_setting, history.client.settings.endpoints))
+        self._is_read_only = any(map(history.client.options.values.get, ("dry-run", "check")))
+
+    @abstractmethod
+    def find_conflict(self) -> CommandError | None:
+        """Return the error for a run that has left keys alone because of other clients, if that is one."""
 
     @abstractmethod
     def _headlines(self, work: str) -> Iterator[str]:
@@ -67,13 +89,26 @@ class PlanReport(ABC):
         """Whether standard output is reserved for one JSON object."""
         return self.printer.format == "json"
 
+    def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
+        """Record the revisions of this run. `is_mixed` says that other clients wrote between them."""
+        self.revert_command = revert_command(self.history, first, last)
+        if b"\0" in self.history.selection.key:
+            self.undo_notes.append(
+                "An argument cannot contain the byte 0, so the command has a shorter prefix. "
+                "Read its preview."
+            )
+        if is_mixed:
+            self.undo_notes.append(
+                "Other clients wrote between the transactions. Undoing may revert their writes too."
+            )
+
     def say(self, text: str) -> None:
         """Write human-readable text. It goes to standard error if standard output is reserved for JSON."""
         if self.is_json:
             sys.stderr.write(text)
             sys.stderr.flush()
         else:
-            write(text)
+            self._write(text)
 
     def show_preview(self, transactions: int, *, is_asking: bool) -> None:
         """List the keys that would be written and the keys that would be skipped."""
@@ -86,12 +121,24 @@ class PlanReport(ABC):
         self.say("".join(f"{line}\n" for line in self._summary(transactions)))
 
     def _list_writes(self, keys_max: int | None) -> None:
-        for action, mark in WRITES.items():
-            self._list(mark, KeyState.PENDING, action, keys_max)
+        for action in WRITES:
+            self._list_pending(action, keys_max)
+
+    def _list_pending(self, action: WriteKind, keys_max: int | None) -> None:
+        if self.plan.keeps_replaced_values:
+            self._say_all(self._lines_with_diffs(action))
+        else:
+            self._list(WRITES[action], KeyState.PENDING, action, keys_max)
+
+    def _lines_with_diffs(self, action: WriteKind) -> Iterator[str]:
+        for key, old, new in self.plan.values(KeyState.PENDING, action):
+            yield self._key_line(WRITES[action], key)
+            yield from (f"    {line}\n" for line in diff_lines(old, new))
 
     def _summary(self, transactions: int) -> Iterator[str]:
         counts = [f"{self.plan.count(KeyState.PENDING, one):,} to {mark}" for one, mark in WRITES.items()]
         has_work = self.plan.count(KeyState.PENDING) > 0
+        yield f"Endpoints: {printable(','.join(self._endpoints))}"
         yield from self._headlines(", ".join(counts) if has_work else "nothing to do")
         if restored := self.plan.count(KeyState.RESTORED):
             yield f"Already {self.done.lower()}: {count_text(restored, 'key')}."
@@ -106,15 +153,22 @@ class PlanReport(ABC):
         if self.is_json:
             self._write_all(self._json(status, transactions, revisions))
         elif status in ("done", "incomplete") and transactions:
-            states = (KeyState.MODIFIED, KeyState.TOO_LARGE)
-            for state in states:
+            for state in _FAILED:
                 self._list(self.skips[state][1], state, None, None)
-            restored, pending = self.plan.count(KeyState.RESTORED), self.plan.count(KeyState.PENDING)
-            where = f", up to revision {max(revisions)}" if revisions else ""
-            left = f" Not confirmed: {count_text(pending, 'key')}." if pending else ""
-            amount = f"{count_text(restored, 'key')}, in {count_text(len(revisions), 'transaction')}"
-            done = f"{self.done}: {amount}{where}."
-            write("".join(f"{line}\n" for line in (done + left, *self._skips(states))))
+            self._write("".join(f"{line}\n" for line in self.result_lines(revisions)))
+
+    def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
+        """Yield the summary of a run that has tried to write, and the command that undoes it."""
+        restored, pending = self.plan.count(KeyState.RESTORED), self.plan.count(KeyState.PENDING)
+        where = f", up to revision {max(revisions)}" if revisions else ""
+        left = f" Not confirmed: {count_text(pending, 'key')}." if pending else ""
+        amount = f"{count_text(restored, 'key')}, in {count_text(len(revisions), 'transaction')}"
+        yield f"{self.done}: {amount}{where}.{left}"
+        yield from self._skips(_FAILED)
+        yield from self._undo_lines()
+
+    def _undo_lines(self) -> list[str]:
+        return [*self.undo_notes, "To undo this:", f"  {self.revert_command}"] if self.revert_command else []
 
     def _skips(self, states: Iterable[KeyState]) -> Iterator[str]:
         for state in states:
@@ -139,7 +193,16 @@ class PlanReport(ABC):
             "transactions": len(revisions),
             "revision": max(revisions, default=None),
         }
-        yield json_text(self._json_head(status, counts)).removesuffix("}")
+        head = {
+            **self._json_head(status, counts),
+            "endpoints": self._endpoints,
+            "problems": [problem._asdict() for problem in self.problems],
+            "outcome": self.outcome,
+            "revert_command": self.revert_command,
+        }
+        yield json_text(head).removesuffix("}")
+        if self.plan.keeps_replaced_values:
+            yield from self._json_diffs()
         lists = {
             **{name: self.plan.keys(KeyState.PENDING, action) for action, name in WRITES.items()},
             **{f"{name}d": self.plan.keys(KeyState.RESTORED, action) for action, name in WRITES.items()},
@@ -152,9 +215,20 @@ class PlanReport(ABC):
             yield "]"
         yield "}\n"
 
+    def _json_diffs(self) -> Iterator[str]:
+        groups = starmap(self.plan.values, product((KeyState.PENDING, KeyState.RESTORED), WRITES))
+        yield ',"diffs":['
+        for position, (key, old, new) in enumerate(chain.from_iterable(groups)):
+            yield ("," if position else "") + json_text({"key": key, "lines": json_diff_lines(old, new)})
+        yield "]"
+
     def _write_all(self, texts: Iterator[str]) -> None:
         while text := "".join(islice(texts, _TEXTS_PER_WRITE)):
-            write(text)
+            self._write(text)
+
+    def _write(self, text: str) -> None:
+        # After a closed pipe, the user must learn whether the changes were made.
+        write(text, may_exit=self._is_read_only)
 
 
 def count_text(count: int, noun: str) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import sqlite3
 import sys
 from contextlib import contextmanager
@@ -10,16 +9,19 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.changes.limits import Limits, find_forbidden_key, find_limits
+from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.limits import Limits, find_limits
 from etcdpy.commands.ctl.changes.plan import KeyState
-from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_client
+from etcdpy.commands.ctl.changes.problems import PERMISSION, SPACE_ADVICE, find_problems
+from etcdpy.commands.ctl.changes.signals import stopping_on_signals
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
 from etcdpy.commands.ctl.standard_input import read_line
-from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Collection, Iterator
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
@@ -32,7 +34,7 @@ UNCHANGED: Final = "Nothing was changed"
 
 def open_writing_client(options: Options) -> CommandClient:
     """Return a client that can send any value that the server accepts. Raises CommandError."""
-    client = open_client(options, authenticate=False)
+    client = open_quiet_client(options, authenticate=False)
     client.printer.require_format("simple", "json")
     if client.options.number("max-request-bytes") <= 0:
         client.close()
@@ -54,23 +56,32 @@ def preview(
     Args:
         check: receives both results before anything is printed, and raises CommandError to refuse the plan.
     """
-    plan, limits, forbidden = report.plan, Limits(1, 0), None
+    plan, limits = report.plan, Limits(1, 0)
     with watch.lock:
         watch.check()
         if plan.count(KeyState.PENDING):
             limits = find_limits(history, plan)
-            forbidden = find_forbidden_key(history, plan, limits)
-        if forbidden is not None:
-            text = f"permission denied: this user may not write {key_label(forbidden)}"
-            if not options.is_set("dry-run"):
-                raise CommandError(f"{text}. {UNCHANGED}")
-            sys.stderr.write(f"Warning: {text}\n")
+            for problem in find_problems(history, plan, limits):
+                if problem.kind == PERMISSION and not options.is_set("dry-run"):
+                    raise CommandError(f"{problem.text}. {UNCHANGED}")
+                sys.stderr.write(f"Warning: {problem.text}\n")
+                report.problems.append(problem)
         transactions = sum(1 for _ in limits.divide(plan.pending_sizes()))
         if check is not None:
             check(limits, transactions)
         is_asking = _has_terminal() and not (options.is_set("yes") or options.is_set("dry-run"))
-        report.show_preview(transactions, is_asking=is_asking)
+        with before_writing():
+            report.show_preview(transactions, is_asking=is_asking)
     return limits, transactions
+
+
+@contextmanager
+def before_writing() -> Iterator[None]:
+    """Add to a CommandError that nothing was changed."""
+    try:
+        yield
+    except CommandError as error:
+        raise CommandError(f"{error}. {UNCHANGED}", error.code) from error
 
 
 def _has_terminal() -> bool:
@@ -89,21 +100,56 @@ def ask() -> None:
         raise CommandError(f"the answer was not yes. {UNCHANGED}")
 
 
-def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport) -> CommandError | None:
-    """Write the pending changes. Return the error that the command raises after it has printed the result."""
+def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transactions: int) -> None:
+    """Write the pending changes, and print the result. Then raise CommandError unless all were made."""
+    with stopping_on_signals(writer):
+        failure = _write(writer, watch, report)
+        with watch.lock:
+            undecided, revisions = writer.conclude(), writer.revisions
+            failure = failure or report.find_conflict()
+            if failure and undecided:
+                report.outcome = "unknown"
+                advice = _unknown_advice(report, undecided.first_key, watch.revision, revisions)
+                failure = CommandError(f"{failure}\n{advice}", failure.code)
+            elif revisions:
+                report.outcome = "changed"
+                report.add_undo(min(revisions), max(revisions), is_mixed=watch.has_other_writes(revisions))
+            try:
+                report.show_result("incomplete" if failure else "done", transactions, revisions)
+            except CommandError as error:
+                sys.stderr.writelines(f"{line}\n" for line in report.result_lines(revisions))
+                failure = failure or error
+    if failure is not None:
+        raise failure
+
+
+def _unknown_advice(report: PlanReport, key: bytes, seen: int, revisions: Collection[int]) -> str:
+    selection = Selection(key, is_prefix=False)
+    command = cluster_command(report.history.client.options, "history", selection, "--values")
+    span = f"{min(revisions)}-REVISION" if revisions else "REVISION"
+    otherwise = f", or with --revert={min(revisions)}-{max(revisions)} if there is none" if revisions else ""
+    return (
+        "The outcome is unknown: the last transaction got no response, and may still commit. "
+        f"When all members respond again, look for its write after revision {seen}:\n  {command}\n"
+        f"`rollback` undoes this run with --revert={span} of that write{otherwise}."
+    )
+
+
+def _write(writer: PlanWriter, watch: PlanWatch, report: PlanReport) -> CommandError | None:
     rest = f"{report.incomplete}. {report.resume_advice}"
     pending = _count_pending(watch, report)
     try:
-        with _deferred_signals() as signals, Progress("Writing", pending, in_bytes=False) as progress:
+        with Progress("Writing", pending, in_bytes=False) as progress:
             while (written := writer.write_next()) is not None:
                 progress.advance(written)
-                if signals and _count_pending(watch, report):
+                if writer.is_stopping and _count_pending(watch, report):
                     writer.settle_lost_responses()
                     return CommandError(f"interrupted. {rest}", EXIT_INTERRUPTED)
     except CompactedError as error:
         return CommandError(f"{error_text(error, report.restart_advice)}. {report.incomplete}")
     except (EtcdError, sqlite3.Error) as error:
-        return CommandError(f"{error_text(error, report.restart_advice)}. {rest}")
+        code = EXIT_INTERRUPTED if writer.is_stopping else EXIT_ERROR
+        return CommandError(f"{error_text(error, report.restart_advice)}. {rest}", code)
     with watch.lock:
         if report.plan.count(KeyState.TOO_LARGE):
             return CommandError(f"some keys are too large; raise --max-request-bytes of the members. {rest}")
@@ -113,23 +159,6 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport) -> Comm
 def _count_pending(watch: PlanWatch, report: PlanReport) -> int:
     with watch.lock:
         return report.plan.count(KeyState.PENDING)
-
-
-@contextmanager
-def _deferred_signals() -> Iterator[list[int]]:
-    """Defer SIGINT and SIGTERM until the current transaction ends. A repeated signal is not deferred."""
-    received: list[int] = []
-
-    def defer(number: int, _frame: object) -> None:
-        received.append(number)
-        signal.signal(number, signal.SIG_DFL)
-
-    previous = {number: signal.signal(number, defer) for number in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        yield received
-    finally:
-        for number, handler in previous.items():
-            signal.signal(number, handler)
 
 
 def error_text(error: EtcdError | sqlite3.Error, restart_advice: str) -> str:
@@ -142,5 +171,5 @@ def error_text(error: EtcdError | sqlite3.Error, restart_advice: str) -> str:
             f"{restart_advice}, and read the preview"
         )
     if isinstance(error, NoSpace):
-        return f"{error.text}; `etcdpyctl usage` shows how to free space"
+        return f"{error.text}; {SPACE_ADVICE}"
     return go_error_text(error)

@@ -36,20 +36,31 @@ class PlanWriter:
 
     Args:
         is_atomic: send nothing unless one transaction can bring all keys into their target state.
+        is_guarded: send nothing if a key is modified before the first transaction is applied.
 
     Attributes:
         revisions: the revisions of the applied transactions.
+        is_stopping: set it to stop waiting for a cluster that does not respond.
     """
 
     def __init__(
-        self, client: CommandClient, plan: Plan, watch: PlanWatch, limits: Limits, *, is_atomic: bool = False
+        self,
+        client: CommandClient,
+        plan: Plan,
+        watch: PlanWatch,
+        limits: Limits,
+        *,
+        is_atomic: bool = False,
+        is_guarded: bool = False,
     ) -> None:
         self.revisions: set[int] = set()
+        self.is_stopping = False
         self._client = client
         self._plan = plan
         self._watch = watch
         self._limits = limits
         self._is_atomic = is_atomic
+        self._is_guarded = is_guarded
         self._first_id = 0
         self._failures = 0
 
@@ -76,6 +87,17 @@ class PlanWriter:
         self._forget(attempt)
         return 0
 
+    def conclude(self) -> Attempt | None:
+        """Complete `revisions`, and return a transaction that may still commit. Needs the watch's lock."""
+        undecided = None
+        for attempt in self._watch.attempts:
+            if revision := attempt.find_revision():
+                if attempt.is_lost:
+                    self.revisions.add(revision)
+            elif attempt.may_commit_after(self._watch.revision):
+                undecided = attempt
+        return undecided
+
     def _next_changes(self) -> list[Change]:
         pending, measured = tee(self._plan.pending(self._first_id))
         changes = list(islice(pending, next(self._limits.divide(change.size for change in measured), 0)))
@@ -83,13 +105,21 @@ class PlanWriter:
             self._plan.count(KeyState.MODIFIED) or len(changes) < self._plan.count(KeyState.PENDING)
         ):
             return []
+        if self._is_guarded and not self.revisions and self._plan.count(KeyState.MODIFIED):
+            return []
         if changes:
             self._first_id = changes[0].id
         return changes
 
     def _handle_error(self, error: EtcdError, attempt: Attempt, changes: Sequence[Change]) -> None:
+        attempt.is_lost = error.maybe_applied
         if not error.maybe_applied:
             self._forget(attempt)
+        elif isinstance(error, NoSpace):
+            # This response is final, but the transaction that crosses the quota is still applied.
+            self._watch.catch_up()
+            self.settle_lost_responses()
+            attempt.is_lost = False
         if not exceeds_limit(error):
             self._pause_or_raise(error)
             self._retry(self._watch.catch_up)
@@ -141,6 +171,8 @@ class PlanWriter:
             try:
                 work()
             except EtcdError as error:
+                if self.is_stopping:
+                    raise
                 self._pause_or_raise(error)
             else:
                 return

@@ -9,6 +9,7 @@
     key_file        reads and decodes the input of `apply`
     formats/        validates each `--format`, mostly from the `tokens` of `yaml_input` or `json_input`
     file_plan       the differences between file and cluster, and the writes that contradict the file
+    guards          `--max-deletes` and `--unchanged-since`
     report          the wording of the preview and the result
     prefixes        warns about prefixes and names that are probably mistakes
 """

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import sqlite3
-import sys
-from contextlib import closing, redirect_stdout
-from dataclasses import replace
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client.errors import EtcdError, PermissionDenied
+from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.limits import find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -27,15 +24,15 @@ from etcdpy.commands.ctl.changes.steps import (
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.files.file_plan import FilePlan
+from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections, record_later_writes
 from etcdpy.commands.ctl.files.prefixes import warn_about_replacing_all
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
-from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Sequence
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.limits import Limits
@@ -47,18 +44,19 @@ EXIT_DIFFERENT: Final = 6
 
 def apply(arguments: Sequence[str], options: Options) -> None:
     """Write the keys of a file that differ from the cluster's."""
+    check_guard_flags(options)
     target = read_target(arguments, options)
-    with redirect_stdout(sys.stderr):  # keeps the password prompt out of the JSON
-        client = open_writing_client(options)
+    client = open_writing_client(options)
     with closing(client):
         history = History(client, _select(target))
         try:
             with closing(FilePlan(target, keeps_replaced_values=options.is_set("diff"))) as plan:
-                report = _compare(history, plan, options)
+                report, known = _compare(history, plan, options)
+                _enforce_guards(report, options)
                 if options.is_set("check"):
                     _check(report)
                 else:
-                    _run(history, report, options)
+                    _run(history, report, known, options)
         except (EtcdError, sqlite3.Error) as error:
             raise CommandError(f"{error_text(error, ApplyReport.restart_advice)}. {UNCHANGED}") from error
 
@@ -74,18 +72,40 @@ def _select(target: FileTarget) -> Selection:
     return Selection(target.prefix + first[:folder_end], is_prefix=True)
 
 
-def _compare(history: History, plan: FilePlan, options: Options) -> ApplyReport:
-    selection = history.selection
+def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyReport, int]:
+    """Fill the plan. Return its report, and the revision up to which it knows all writes."""
+    selection, reviewed = history.selection, options.number("unchanged-since")
     try:
-        baseline = history.header().revision
+        if reviewed:
+            history.check_past("unchanged-since", reviewed)
+        current = history.header().revision
+        baseline = reviewed or current
         with Progress("Comparing", len(plan.target.values), in_bytes=False) as progress:
             plan.compare(history.pairs(baseline), progress.advance)
+            if baseline < current:
+                record_later_writes(history, plan, baseline, current)
+    except CompactedError:
+        if not reviewed:
+            raise
+        raise CommandError(
+            f"revision {reviewed} has been compacted, so --unchanged-since cannot tell what has changed; "
+            f"review a new dry run. {UNCHANGED}"
+        ) from None
     except PermissionDenied:
         label = f'"{key_label(selection.key)}"'
         keys = f"all keys with the prefix {label}" if selection.is_prefix else label
         raise CommandError(f"permission denied: this user may not read {keys}. {UNCHANGED}") from None
     warn_about_replacing_all(plan)
-    return ApplyReport(history.client.printer, plan, baseline, shows_diff=options.is_set("diff"))
+    return ApplyReport(history, plan, baseline), current
+
+
+def _enforce_guards(report: ApplyReport, options: Options) -> None:
+    """Print the plan and raise CommandError if a guard objects."""
+    if objections := list(find_objections(report.plan, options)):
+        report.problems += objections
+        report.show_preview(0, is_asking=False)
+        report.show_result("refused", 0, ())
+        raise CommandError(f"{'; '.join(one.text for one in objections)}. {UNCHANGED}")
 
 
 def _check(report: ApplyReport) -> None:
@@ -97,30 +117,27 @@ def _check(report: ApplyReport) -> None:
         raise CommandError("", EXIT_DIFFERENT)
 
 
-def _run(history: History, report: ApplyReport, options: Options) -> None:
+def _run(history: History, report: ApplyReport, known: int, options: Options) -> None:
     plan, is_atomic = report.plan, options.is_set("atomic")
-    with PlanWatch(history, plan, report.baseline) as watch:
+    with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
+        with watch.lock:
+            _enforce_guards(report, options)
         check = partial(_refuse_unfit_plan, history, plan, is_atomic)
         limits, transactions = preview(history, watch, report, options, check)
         if options.is_set("dry-run"):
-            if transactions and not report.is_json:
-                report.say(f"{UNCHANGED}.\n")
+            if not report.is_json:
+                report.say(
+                    f"{UNCHANGED}. To protect later writes, apply with --unchanged-since={report.baseline}\n"
+                )
             with watch.lock:
                 report.show_result("dry-run", transactions, ())
             return
         if transactions and not options.is_set("yes"):
             ask()
-        writer = PlanWriter(history.client, plan, watch, limits, is_atomic=is_atomic)
-        failure = write_plan(writer, watch, report)
-        with watch.lock:
-            failure = failure or _find_conflict(report)
-            if writer.revisions:
-                _add_undo_command(report, history.selection, writer.revisions, options)
-            report.show_result("incomplete" if failure else "done", transactions, writer.revisions)
-            report.show_undo_command()
-    if failure is not None:
-        raise failure
+        is_guarded = "unchanged-since" in options.given
+        writer = PlanWriter(history.client, plan, watch, limits, is_atomic=is_atomic, is_guarded=is_guarded)
+        write_plan(writer, watch, report, transactions)
 
 
 def _refuse_unfit_plan(
@@ -136,35 +153,4 @@ def _refuse_unfit_plan(
         raise CommandError(
             f"--atomic allows one transaction, and these changes need {transactions:,}; raise --max-txn-ops "
             f"or --max-request-bytes of the members, or split the file. {UNCHANGED}"
-        )
-
-
-def _find_conflict(report: ApplyReport) -> CommandError | None:
-    """Return the error for a run that has ended without bringing all keys into the file's state."""
-    if modified := report.plan.count(KeyState.MODIFIED):
-        cause = f"another client has changed {count_text(modified, 'key')} meanwhile"
-        if report.plan.count(KeyState.PENDING):
-            cause += ", so --atomic has stopped the other changes"
-    elif report.plan.count(KeyState.PENDING):
-        cause = "a member has refused the size of the transaction, and --atomic forbids splitting it"
-    else:
-        return None
-    return CommandError(f"{cause}. {report.incomplete}; --check --diff shows what differs")
-
-
-def _add_undo_command(
-    report: ApplyReport, selection: Selection, revisions: Collection[int], options: Options
-) -> None:
-    # The revision before our first write is later than the baseline if others wrote during the preview.
-    before = Target(min(revisions) - 1)
-    if b"\0" in selection.key:
-        selection = Selection(selection.key.partition(b"\0")[0], is_prefix=True)
-        report.notes.append(
-            "An argument cannot contain the byte 0, so the command has a shorter prefix. Read its preview."
-        )
-    asking = replace(options, values={**options.values, "yes": False})
-    report.undo_command = continuing_command(asking, selection, before, max(revisions))
-    if report.plan.has_other_writes(revisions):
-        report.notes.append(
-            "Other clients wrote between the transactions. Undoing may revert their writes too."
         )

@@ -55,12 +55,9 @@ class FilePlan(Plan):
     """
 
     def __init__(self, target: FileTarget, *, keeps_replaced_values: bool) -> None:
-        super().__init__()
+        super().__init__(keeps_replaced_values=keeps_replaced_values)
         self.target = target
         self.equal = 0
-        self._keeps_replaced_values = keeps_replaced_values
-        self._written_revisions: set[int] = set()
-        self._database.execute("CREATE TABLE replaced_values (key PRIMARY KEY, value)")
 
     def compare(self, live: Iterable[KeyValue], advance: Callable[[int], None]) -> None:
         """Add the differences from the baseline's keys. `advance` is called for each key of the file."""
@@ -81,23 +78,9 @@ class FilePlan(Plan):
                 self._insert(key, WriteKind.NONE, KeyState.KEPT)
             else:
                 self.add(key, then, now)
-                if self._keeps_replaced_values:
-                    self._database.execute("INSERT INTO replaced_values VALUES (?, ?)", (key, now.value))
-
-    def replaced_value(self, key: bytes) -> bytes | None:
-        """Return the baseline's value of a key that is to be written, if such values are kept."""
-        row = self._database.execute("SELECT value FROM replaced_values WHERE key = ?", (key,)).fetchone()
-        return None if row is None else bytes(row[0])
-
-    def has_other_writes(self, own_revisions: Collection[int]) -> bool:
-        """Return whether other clients have written between the first and the last of these revisions."""
-        first, last = min(own_revisions), max(own_revisions)
-        return any(first < one < last and one not in own_revisions for one in self._written_revisions)
 
     def record(self, event: Event) -> bool:
         pair = event.kv
-        if not pair.lease:
-            self._written_revisions.add(pair.mod_revision)
         if super().record(event):
             return True
         row = self._database.execute(

@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
 
-from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
+from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
-from etcdpy.commands.ctl.changes.report import SKIPS, WRITES, PlanReport, count_text
+from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
+from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.files.file_plan import FilePlan
-    from etcdpy.commands.ctl.printer import Printer
 
 
 class ApplyReport(PlanReport):
     """Prints the output of one `apply`.
 
     Attributes:
-        undo_command: the command line that reverts this run's writes, once there are any.
-        notes: remarks about that command.
+        undo_command: the form of `revert_command` with `--to-rev`, which only the JSON has.
     """
 
     plan: FilePlan
@@ -34,16 +35,27 @@ class ApplyReport(PlanReport):
     incomplete = "The file is not in force"
     restart_advice = "run the command again"
 
-    def __init__(self, printer: Printer, plan: FilePlan, baseline: int, *, shows_diff: bool) -> None:
-        super().__init__(printer, plan, baseline, "Run the command again to continue")
+    def __init__(self, history: History, plan: FilePlan, baseline: int) -> None:
+        super().__init__(history, plan, baseline, "Run the command again to continue")
         self.undo_command: str | None = None
-        self.notes: list[str] = []
-        self._shows_diff = shows_diff
 
-    def show_undo_command(self) -> None:
-        """Print the command that reverts this run, unless the JSON object has it."""
-        if self.undo_command and not self.is_json:
-            self._say_all(f"{line}\n" for line in (*self.notes, "To undo this:", f"  {self.undo_command}"))
+    def find_conflict(self) -> CommandError | None:
+        if modified := self.plan.count(KeyState.MODIFIED):
+            cause = f"another client has changed {count_text(modified, 'key')} meanwhile"
+            if self.plan.count(KeyState.PENDING):
+                flag = "atomic" if self.history.client.options.is_set("atomic") else "unchanged-since"
+                cause += f", so --{flag} has stopped the other changes"
+        elif self.plan.count(KeyState.PENDING):
+            cause = "a member has refused the size of the transaction, and --atomic forbids splitting it"
+        else:
+            return None
+        return CommandError(f"{cause}. {self.incomplete}; --check --diff shows what differs")
+
+    def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
+        super().add_undo(first, last, is_mixed=is_mixed)
+        options = self.history.client.options
+        asking = replace(options, values={**options.values, "yes": False})
+        self.undo_command = continuing_command(asking, self.history.selection, Target(first - 1), last)
 
     def _list_writes(self, keys_max: int | None) -> None:
         # A truncated file is still valid YAML, so the deletions come first.
@@ -51,19 +63,8 @@ class ApplyReport(PlanReport):
             deletions = self.plan.count(KeyState.PENDING, WriteKind.DELETE)
             self.say(f"{count_text(deletions, 'key')} to delete.\n")
         for action in (WriteKind.DELETE, WriteKind.CREATE, WriteKind.CHANGE):
-            if self._shows_diff:
-                self._say_all(self._lines_with_diffs(action))
-            else:
-                self._list(WRITES[action], KeyState.PENDING, action, keys_max)
+            self._list_pending(action, keys_max)
         self._say_all(self._key_line("skipped", key) for key in self.plan.target.skipped_keys()[:keys_max])
-
-    def _lines_with_diffs(self, action: WriteKind) -> Iterator[str]:
-        for key in self.plan.keys(KeyState.PENDING, action):
-            yield self._key_line(WRITES[action], key)
-            yield from (f"    {line}\n" for line in diff_lines(*self._values(key)))
-
-    def _values(self, key: bytes) -> tuple[bytes | None, bytes | None]:
-        return self.plan.replaced_value(key), self.plan.target.value_of(key)
 
     def _headlines(self, work: str) -> Iterator[str]:
         prefix = self.plan.target.prefix
@@ -74,7 +75,7 @@ class ApplyReport(PlanReport):
             yield f"Skipped, because of {self.plan.target.skip_reason}: {count_text(skipped, 'key')}."
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
-        head = {
+        return {
             "status": status,
             "prefix": self.plan.target.prefix,
             "unchanged_since": self.baseline,
@@ -82,14 +83,5 @@ class ApplyReport(PlanReport):
             "equal": self.plan.equal,
             "skipped": self.plan.target.skipped_keys(),
             "undo_command": self.undo_command,
-            "notes": self.notes,
+            "notes": self.undo_notes,
         }
-        if self._shows_diff:
-            keys = (
-                key
-                for state in (KeyState.PENDING, KeyState.RESTORED)
-                for action in WRITES
-                for key in self.plan.keys(state, action)
-            )
-            head["diffs"] = [{"key": key, "lines": json_diff_lines(*self._values(key))} for key in keys]
-        return head

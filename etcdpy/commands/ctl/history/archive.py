@@ -147,7 +147,7 @@ class _Search:
             try:
                 with Progress(label, end.index - base.index, in_bytes=False) as progress:
                     for header, entries in self._timeline.log.entries(base.index, end.index):
-                        changes = NewestChanges(self._limit)
+                        changes = NewestChanges(self._limit, partial(self._read_value, replay.store))
                         replay.apply(header, entries, partial(self._collect, changes))
                         rows.extend(reversed(changes.rows()))
                         index, revision = entries[-1].index, replay.store.revision
@@ -165,10 +165,14 @@ class _Search:
         if author.time_ns < self._since_ns:
             return
         if event.type is type(event.type).PUT:  # importing the enum would require Unix
-            value = KeyValue.FromString(event.kv).value if self._options.is_set("values") else None
+            value = KeyValue.FromString(event.kv).value if self._cluster.with_values else None
             changes.add_put(event.mod_revision, event.key, value, author)
         else:
             changes.add_deletion(event.mod_revision, event.key, author)
+
+    def _read_value(self, store: Store, key: bytes, revision: int) -> bytes | None:
+        found = store.range(key, revision=revision).kvs if self._cluster.with_diffs else []
+        return KeyValue.FromString(found[0]).value if found else None
 
     def _explain(self, error: DamagedError | WrongKeyError) -> str:
         """Return an error as the reason for a gap. Raise it if the key for the newest files is missing."""

@@ -9,9 +9,12 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from etcdpy.operations.backup.authors import Author
+
+    # Returns the value of a key at a revision.
+    ReadValue = Callable[[bytes, int], bytes | None]
 
 # A revision that deletes more of the selected keys than this gets one row for all of them.
 LISTED_DELETIONS_MAX: Final = 10
@@ -23,6 +26,7 @@ class Change:
 
     Attributes:
         value: None for a deletion, and if values were not requested.
+        previous: the value before the change. None if there was none, and if diffs were not requested.
         author: None if the change was read from the cluster.
     """
 
@@ -33,6 +37,7 @@ class Change:
     value: bytes | None = None
     count: int = 1
     last_key: bytes | None = None
+    previous: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +60,8 @@ class Findings:
         changes: the rows, newest first.
         timeline: the id of the archive's timeline, if one was read.
         notes: sentences about the source, for the user.
+        revert_command: the command that undoes the newest revision, if one can.
+        command: the same with `--to-rev`, which only the JSON has.
     """
 
     revision: int
@@ -63,6 +70,8 @@ class Findings:
     gaps: list[Gap] = field(default_factory=list)
     timeline: str = ""
     notes: list[str] = field(default_factory=list)
+    revert_command: str | None = None
+    command: str | None = None
 
 
 class _Deletion:
@@ -73,9 +82,12 @@ class _Deletion:
         self._count = 0
         self._lowest: list[bytes] = []
         self._highest = b""
+        self._previous: dict[bytes, bytes | None] = {}
 
-    def add(self, key: bytes) -> None:
+    def add(self, key: bytes, revision: int, read_value: ReadValue) -> None:
         self._count += 1
+        if self._count <= LISTED_DELETIONS_MAX:
+            self._previous[key] = read_value(key, revision - 1)
         self._highest = max(self._highest, key)
         if len(self._lowest) < LISTED_DELETIONS_MAX or key < self._lowest[-1]:
             insort(self._lowest, key)
@@ -85,13 +97,19 @@ class _Deletion:
         if self._count > LISTED_DELETIONS_MAX:
             yield Change(revision, False, self._lowest[0], self._author, None, self._count, self._highest)
         else:
-            yield from (Change(revision, False, key, self._author) for key in self._lowest)
+            for key in self._lowest:
+                yield Change(revision, False, key, self._author, previous=self._previous[key])
 
 
 class NewestChanges:
-    """Keeps the newest `limit` rows. Puts must arrive in revision order, and deletions may have any order."""
+    """Keeps the newest `limit` rows. Puts must arrive in revision order, and deletions may have any order.
 
-    def __init__(self, limit: int) -> None:
+    Args:
+        read_value: supplies `Change.previous` when a change is added.
+    """
+
+    def __init__(self, limit: int, read_value: ReadValue = lambda _key, _revision: None) -> None:
+        self._read_value = read_value
         self._limit = limit
         self._puts: deque[Change] = deque(maxlen=limit)
         self._deletions: dict[int, _Deletion] = {}
@@ -103,7 +121,9 @@ class NewestChanges:
         return len(self._puts) == self._limit
 
     def add_put(self, revision: int, key: bytes, value: bytes | None, author: Author | None = None) -> None:
-        self._puts.append(Change(revision, True, key, author, value))
+        self._puts.append(
+            Change(revision, True, key, author, value, previous=self._read_value(key, revision - 1))
+        )
 
     def add_deletion(self, revision: int, key: bytes, author: Author | None = None) -> None:
         deletions = self._deletions
@@ -113,7 +133,7 @@ class NewestChanges:
             if revision <= self._dropped_revision:
                 return
             deletions[revision] = _Deletion(author)
-        deletions[revision].add(key)
+        deletions[revision].add(key, revision, self._read_value)
 
     def _drop_old_deletions(self) -> None:
         for revision in sorted(self._deletions)[: -self._limit]:

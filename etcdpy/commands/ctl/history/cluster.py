@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import time
 from contextlib import closing
+from dataclasses import replace
 from itertools import chain, islice, pairwise
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +21,7 @@ from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, EtcdError
 from etcdpy.client.transport.retry import is_stream_interrupted, is_token_refused
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.history.changes import Findings, NewestChanges
+from etcdpy.commands.ctl.history.changes import Change, Findings, NewestChanges
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
@@ -49,10 +50,11 @@ UNCONFIRMED: Final = (
 class ClusterChanges:
     """Searches the cluster's history. All methods raise EtcdError."""
 
-    def __init__(self, history: History, *, with_values: bool) -> None:
+    def __init__(self, history: History, *, with_values: bool, with_diffs: bool = False) -> None:
         self._history = history
         self._selection = history.selection
-        self._with_values = with_values
+        self.with_values = with_values or with_diffs
+        self.with_diffs = with_diffs
         self._events = PastEvents(history)
 
     def read(self, limit: int, after: int = 0, last: int | None = None) -> Findings:
@@ -103,7 +105,15 @@ class ClusterChanges:
                 break
             revisions *= GROWTH
         self._read_deletions(changes, start, last, current, created, sample)
-        return Findings(last, after, changes.rows(), notes=[] if self._events.is_confirmed else [UNCONFIRMED])
+        rows = list(map(self._add_previous, changes.rows()))
+        return Findings(last, after, rows, notes=[] if self._events.is_confirmed else [UNCONFIRMED])
+
+    def _add_previous(self, change: Change) -> Change:
+        """Read the value before a row. A watch with `prev_kv` would also send those of all other changes."""
+        if not self.with_diffs or change.count > 1:
+            return change
+        found = self._range(pb.RangeRequest(key=change.key, revision=change.revision - 1)).kvs
+        return replace(change, previous=found[0].value) if found else change
 
     def _read_puts(
         self, changes: NewestChanges, after: int, last: int, current: int
@@ -119,7 +129,7 @@ class ClusterChanges:
             for event in events:
                 pair = event.kv
                 if pair.mod_revision <= last:
-                    changes.add_put(pair.mod_revision, pair.key, pair.value if self._with_values else None)
+                    changes.add_put(pair.mod_revision, pair.key, pair.value if self.with_values else None)
                 if pair.version == 1:
                     created += 1
                     if not created % PART_KEYS:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.changes.history import History
-from etcdpy.commands.ctl.client import command_errors, open_client
+from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_command
+from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import show_history
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
@@ -25,10 +26,12 @@ def history(arguments: Sequence[str], options: Options) -> None:
     problems = [(options.number("limit") < 0, "--limit must not be negative; 0 shows all changes")]
     selection = check_selection("history", arguments, options, "since", problems)
     limit = min(options.number("limit") or sys.maxsize, sys.maxsize)
-    with closing(open_client(options)) as client, command_errors():
+    with closing(open_quiet_client(options)) as client, command_errors():
         client.printer.require_format("simple", "json")
         past = History(client, selection)
-        cluster = ClusterChanges(past, with_values=options.is_set("values"))
+        cluster = ClusterChanges(
+            past, with_values=options.is_set("values"), with_diffs=options.is_set("diff")
+        )
         if "from-backup" in options.given:
             found = _read_archive(past, cluster, options, limit)
         else:
@@ -36,8 +39,10 @@ def history(arguments: Sequence[str], options: Options) -> None:
         is_limited = len(found.changes) == limit
         if not (selection.is_prefix or is_limited or "since" in options.given):
             _note_earlier_put(cluster, found)
-        command = _undo_command(past, cluster, found, options)
-        show_history(client.printer, found, command, is_limited=is_limited)
+        found.notes += selection.prefix_hints(has_findings=bool(found.changes))
+        if found.changes:
+            _add_undo_commands(past, cluster, found, options)
+        show_history(client.printer, found, options, is_limited=is_limited)
 
 
 def _read_archive(past: History, cluster: ClusterChanges, options: Options, limit: int) -> Findings:
@@ -57,28 +62,25 @@ def _note_earlier_put(cluster: ClusterChanges, found: Findings) -> None:
             found.notes.append(f"The key's last write before the history was at revision {revision}.")
 
 
-def _undo_command(past: History, cluster: ClusterChanges, found: Findings, options: Options) -> str | None:
-    """Return the command that undoes the newest revision and nothing else. Add a note if there is none."""
-    if not found.changes:
-        return None
-    change = found.changes[0]
-    refusal = f"No command can undo only revision {change.revision}"
-    needs_archive = not past.has(change.revision - 1)
-    if needs_archive and change.author is None:
-        found.notes.append(f"{refusal}: the revision before it is compacted.")
-        return None
-    unchanged_since = _find_baseline(past, cluster, found)
-    if unchanged_since is None:
-        found.notes.append(f"{refusal}: later revisions are compacted, and may have changed the keys again.")
-        return None
-    if change.author is not None and change.author.is_revocation:
+def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, options: Options) -> None:
+    """Add the commands that undo the newest revision and nothing else, or a note if there are none."""
+    revision, author = found.changes[0].revision, found.changes[0].author
+    needs_archive = not past.has(revision - 1)
+    if needs_archive and author is None:
+        found.notes.append(
+            f"No command can undo only revision {revision}: the revision before it is compacted."
+        )
+        return
+    if author is not None and author.is_revocation:
         found.notes.append("`rollback` skips keys that had a lease.")
-    target = Target(change.revision - 1, found.timeline if needs_archive else "")
-    return continuing_command(options, past.selection, target, unchanged_since)
+    target = Target(revision - 1, found.timeline if needs_archive else "")
+    found.revert_command = revert_command(past, revision, revision, *archive_flags(options, target.timeline))
+    if (unchanged_since := _find_baseline(past, cluster, found)) is not None:
+        found.command = continuing_command(options, past.selection, target, unchanged_since)
 
 
 def _find_baseline(past: History, cluster: ClusterChanges, found: Findings) -> int | None:
-    """Return a revision for `--unchanged-since`, which `rollback` must be able to read from the cluster.
+    """Return a revision for `--unchanged-since` that `rollback` can read from the cluster.
 
     If the newest change is compacted, use a later revision at which the keys are known to be the same.
     """

@@ -6,6 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.go_text import json_text
+from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines, text_lines
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.state.usage.labels import hex_label, key_label
@@ -13,6 +14,7 @@ from etcdpy.state.usage.labels import hex_label, key_label
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.history.changes import Change, Findings, Gap
     from etcdpy.commands.ctl.printer import Printer
 
@@ -20,21 +22,21 @@ UNKNOWN: Final = "-"
 _TEXTS_PER_WRITE: Final = 64
 
 
-def show_history(printer: Printer, found: Findings, command: str | None, *, is_limited: bool) -> None:
+def show_history(printer: Printer, found: Findings, options: Options, *, is_limited: bool) -> None:
     """Print the rows, the notes and the undo command."""
     if printer.format == "json":
-        texts = _json(found, command, is_limited=is_limited)
+        texts = _json(found, options, is_limited=is_limited)
     else:
-        lines = _lines(found, command, hex_label if printer.hex else key_label, is_limited=is_limited)
+        lines = _lines(found, options, hex_label if printer.hex else key_label, is_limited=is_limited)
         texts = (f"{line}\n" for line in lines)
     while text := "".join(islice(texts, _TEXTS_PER_WRITE)):
         write(text)
 
 
 def _lines(
-    found: Findings, command: str | None, label: Callable[[bytes], str], *, is_limited: bool
+    found: Findings, options: Options, label: Callable[[bytes], str], *, is_limited: bool
 ) -> Iterator[str]:
-    yield from _table(found, label) if found.changes else ["No changes were found."]
+    yield from _table(found, options, label) if found.changes else ["No changes were found."]
     yield ""
     if any(change.author and change.author.is_approximate for change in found.changes):
         yield "Times with ~ are approximate: the member was catching up, or a clock was wrong."
@@ -50,12 +52,12 @@ def _lines(
     yield from map(printable, found.notes)
     if not found.timeline:
         yield "If the cluster has a backup, --from-backup adds times, users and compacted changes."
-    if command is not None:
+    if found.revert_command is not None:
         yield f"To undo revision {found.changes[0].revision}:"
-        yield f"  {command}"
+        yield f"  {found.revert_command}"
 
 
-def _table(found: Findings, label: Callable[[bytes], str]) -> Iterator[str]:
+def _table(found: Findings, options: Options, label: Callable[[bytes], str]) -> Iterator[str]:
     def cells(change: Change) -> list[str]:
         return [str(change.revision), *(_author_cells(change) if found.timeline else ()), _kind_text(change)]
 
@@ -69,8 +71,24 @@ def _table(found: Findings, label: Callable[[bytes], str]) -> Iterator[str]:
         if change.last_key is not None:
             keys = f"{change.count:,} keys, from {keys} to {label(change.last_key)}"
         yield "  ".join([*map(str.ljust, cells(change), widths), keys])
-        if change.value is not None:
-            yield f"{'':{widths[0]}}  value: {label(change.value)}"
+        yield from (f"{'':{widths[0]}}  {line}" for line in _details(change, options, label))
+
+
+def _details(change: Change, options: Options, label: Callable[[bytes], str]) -> Iterator[str]:
+    """Yield the lines below a row. Each begins with a mark, so that no value can imitate other output."""
+    if change.value is not None and options.is_set("values"):
+        lines = None if label is hex_label else text_lines(change.value)
+        if lines is None or b"\n" not in change.value:
+            yield f"value: {label(change.value) if lines is None else lines[0]}"
+        else:
+            yield "value:"
+            yield from (f"| {line}" for line in lines)
+    if options.is_set("diff") and change.count == 1:
+        yield from (
+            ["the same value"]
+            if change.previous == change.value
+            else diff_lines(change.previous, change.value)
+        )
 
 
 def _author_cells(change: Change) -> list[str]:
@@ -110,7 +128,7 @@ def _gap_text(gap: Gap) -> str:
     return f"The archive lacks {revisions}, so their changes have no time or user: {gap.reason}."
 
 
-def _json(found: Findings, command: str | None, *, is_limited: bool) -> Iterator[str]:
+def _json(found: Findings, options: Options, *, is_limited: bool) -> Iterator[str]:
     gaps = [
         {
             "first_revision": gap.first,
@@ -127,15 +145,16 @@ def _json(found: Findings, command: str | None, *, is_limited: bool) -> Iterator
         "timeline": found.timeline or None,
         "gaps": gaps,
         "notes": found.notes,
-        "command": command,
+        "command": found.command,
+        "revert_command": found.revert_command,
     }
     yield json_text(head).removesuffix("}") + ',"changes":['
     for position, change in enumerate(found.changes):
-        yield ("," if position else "") + json_text(_fields(change))
+        yield ("," if position else "") + json_text(_fields(change, options))
     yield "]}\n"
 
 
-def _fields(change: Change) -> dict[str, object]:
+def _fields(change: Change, options: Options) -> dict[str, object]:
     fields: dict[str, object] = {
         "revision": change.revision,
         "kind": _kind(change),
@@ -144,8 +163,10 @@ def _fields(change: Change) -> dict[str, object]:
     }
     if change.last_key is not None:
         fields["last_key"] = change.last_key
-    if change.value is not None:
+    if change.value is not None and options.is_set("values"):
         fields["value"] = change.value
+    if options.is_set("diff") and change.count == 1:
+        fields["diff"] = json_diff_lines(change.previous, change.value)
     if (author := change.author) is not None:
         fields["time"], fields["approximate"] = _time_text(author.time_ns), author.is_approximate
         fields["user"], fields["member"] = author.user or None, author.member or None

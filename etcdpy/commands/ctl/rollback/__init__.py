@@ -3,7 +3,10 @@
 Two revisions matter. The *target* is the revision to restore. The *baseline* is the cluster's revision when
 the command first ran; keys modified after the baseline are skipped. The package `changes` makes the writes.
 
-    command         finds target and baseline, and runs the steps; read it first
+`--revert` limits the plan to the keys that some revisions have changed, and that still have those values.
+
+    command         runs the steps; read it first
+    comparison      finds target and baseline, and fills the plan; `merge` decides for `--revert`
     request         validates the command line
     archive         reads the target from a backup; `evidence` checks that it belongs to this cluster
     report          the wording of the preview and the result

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.rollback.evidence import OtherHistory, check_keys, check_position
+from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, OtherHistory, check_keys, check_position
 from etcdpy.commands.ctl.rollback.request import Target
 from etcdpy.commands.time_flags import read_time
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
@@ -19,15 +20,21 @@ from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.encryption import Identities
-from etcdpy.operations.backup.errors import BackupError, NotRestorableError, SettingError, WrongKeyError
+from etcdpy.operations.backup.errors import (
+    BackupError,
+    DamagedError,
+    NotRestorableError,
+    SettingError,
+    WrongKeyError,
+)
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.kv_pb2 import Event, KeyValue
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterator
     from contextlib import AbstractContextManager
 
     from etcdpy.commands.commandline.parser import Options
@@ -35,7 +42,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.format import Mark
     from etcdpy.operations.backup.replay import Replay
-    from etcdpy.state.mvcc import Store
+    from etcdpy.state.mvcc import Store, records
 
 # How long to wait for the target to reach the archive: three upload intervals.
 UPLOAD_WAIT_S: Final = 15.0
@@ -47,25 +54,74 @@ UNCONFIRMED: Final = (
 
 
 @contextmanager
-def open_archive(history: History, options: Options) -> Iterator[tuple[Target, Iterable[KeyValue]]]:
-    """Yield the rollback target selected by the flags, and its keys. Raises CommandError or EtcdError."""
+def open_archive(history: History, options: Options, revision: int) -> Iterator[tuple[Target, ArchivedKeys]]:
+    """Yield the target at `--to-time` or `revision`, and its keys. Raises CommandError or EtcdError."""
     with archive_errors():
         if "to-time" in options.given:
             moment = Moment(time_ns=read_time(options, "to-time"))
         else:
-            moment = Moment(revision=options.number("to-rev"))
+            moment = Moment(revision=revision)
         archive, current = connect_archive(options), history.header().revision
         moment = replace(moment, cluster_revision=current)
         timeline = _find_moment(history, archive, unwrap(options.text("timeline")), moment, current)
         with refusing_other_history(timeline):
             is_confirmed = _check_end(history, timeline, choose_files(timeline, moment).revision)
-            with _replayed(timeline, moment) as replay:
+            with closing(ArchivedKeys(history, timeline, moment)) as archived:
+                replay = archived.replay
                 read = partial(read_range, replay.store)
                 is_confirmed |= check_keys(history, read, replay.revision)
                 if not is_confirmed:
                     require_named(timeline, options)
                 notes = tuple(_notes(replay, moment, is_confirmed=is_confirmed))
-                yield Target(replay.revision, timeline.id, notes), history.selection.read(read)
+                yield Target(replay.revision, timeline.id, notes), archived
+
+
+class ArchivedKeys:
+    """The selected keys in a replay that can move forward. Use it within `open_archive`."""
+
+    def __init__(self, history: History, timeline: TimelineCatalog, moment: Moment) -> None:
+        self._history = history
+        self._workspace = ExitStack()
+        self.replay = self._workspace.enter_context(_replayed(timeline, moment))
+        self._saved = sqlite3.connect("")  # a private file that is deleted with the process
+
+    def close(self) -> None:
+        with self._workspace:
+            self._saved.close()
+
+    def pairs(self) -> Iterator[KeyValue]:
+        """Yield the keys at the replay's revision, in order."""
+        return self._history.selection.read(partial(read_range, self.replay.store))
+
+    def advance(self, revision: int) -> tuple[Iterator[KeyValue], Iterator[KeyValue]]:
+        """Move to a later revision, once. Return the keys before the move, and those after it."""
+        from etcdpy.operations.backup.replay import continue_replay  # requires Unix
+
+        # The log can contain a compaction, which removes the earlier state from the replay too.
+        self._saved.executescript("PRAGMA journal_mode = OFF; CREATE TABLE pairs (data)")
+        self._saved.executemany(
+            "INSERT INTO pairs VALUES (?)", ((one.SerializeToString(),) for one in self.pairs())
+        )
+        try:
+            continue_replay(self.replay, revision, Progress)
+        except DamagedError:  # a later base may lead past the gap
+            self._workspace.close()
+            self.replay = self._workspace.enter_context(
+                _replayed(self.replay.timeline, Moment(revision=revision))
+            )
+        check_keys(self._history, partial(read_range, self.replay.store), revision, SAMPLE_KEYS)
+        saved = self._saved.execute("SELECT data FROM pairs ORDER BY rowid")
+        return (KeyValue.FromString(data) for (data,) in saved), self.pairs()
+
+    def replay_rest(self, record: Callable[[Event], object]) -> int:
+        """Move as far as the log leads, and pass each write to `record`. Return the last revision."""
+        from etcdpy.operations.backup.change_replay import replay_rest  # requires Unix
+
+        def convert(event: records.Event, _author: object) -> None:
+            record(Event(type=event.type.name, kv=KeyValue.FromString(event.kv)))
+
+        replay_rest(self.replay, self._history.selection.contains, convert, Progress)
+        return self.replay.revision
 
 
 @contextmanager

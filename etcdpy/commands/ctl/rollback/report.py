@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
-from etcdpy.commands.ctl.changes.report import PlanReport
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
+from etcdpy.commands.ctl.changes.suggestions import revert_command
+from etcdpy.commands.ctl.rollback.request import repeated_flags
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.printer import Printer
-    from etcdpy.commands.ctl.rollback.request import Target
+    from etcdpy.commands.ctl.rollback.request import Span, Target
 
 
 class RollbackReport(PlanReport):
@@ -23,16 +27,30 @@ class RollbackReport(PlanReport):
 
     done = "Put back"
     incomplete = "The rollback is incomplete"
-    restart_advice = "start again without --unchanged-since"
+    restart_advice = "run the command again, with --from-backup if there is an archive"
+    command_heading = "This command makes exactly these changes"
 
-    def __init__(self, printer: Printer, plan: Plan, target: Target, baseline: int, command: str) -> None:
-        super().__init__(printer, plan, baseline, f"Continue with:\n  {command}")
+    def __init__(self, history: History, plan: Plan, target: Target, baseline: int, command: str) -> None:
+        super().__init__(history, plan, baseline, f"Continue with:\n  {command}")
         self.target = target
         self.command = command
+        self._hints = history.selection.prefix_hints(has_findings=not plan.is_empty())
+
+    def find_conflict(self) -> CommandError | None:
+        return None
+
+    def _undo_lines(self) -> list[str]:
+        # An unfinished rollback prints only the command that resumes it. The two are easy to confuse.
+        is_unfinished = self.plan.count(KeyState.PENDING) or self.plan.count(KeyState.TOO_LARGE)
+        return [] if is_unfinished else super()._undo_lines()
 
     def _headlines(self, work: str) -> Iterator[str]:
         yield from self.target.notes
-        yield f"Back to revision {self.target.revision}: {work}."
+        yield f"{self._title()}: {work}."
+        yield from self._hints
+
+    def _title(self) -> str:
+        return f"Back to revision {self.target.revision}"
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         return {
@@ -42,5 +60,39 @@ class RollbackReport(PlanReport):
             "timeline": self.target.timeline or None,
             **counts,
             "command": self.command,
-            "notes": list(self.target.notes),
+            "notes": [*self.target.notes, *self._hints, *self.undo_notes],
         }
+
+
+class RevertReport(RollbackReport):
+    """Prints the output of `--revert`, for which a modified key is a conflict."""
+
+    skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = {
+        **SKIPS,
+        KeyState.MODIFIED: ("modified", "modified", "In conflict with a change after revision {baseline}"),
+    }
+    command_heading = "To make these changes"
+
+    def __init__(self, history: History, plan: Plan, target: Target, span: Span) -> None:
+        flags = repeated_flags(history.client.options, target)
+        super().__init__(
+            history, plan, target, span.last, revert_command(history, span.first, span.last, *flags)
+        )
+        self._span = span
+        if plan.is_empty():
+            self._hints.insert(0, f"The selected keys were the same before and after {self._revisions()}.")
+
+    def find_conflict(self) -> CommandError | None:
+        if not (conflicts := self.plan.count(KeyState.MODIFIED)):
+            return None
+        return CommandError(
+            f"{count_text(conflicts, 'key')} cannot be reverted, because of a conflict with a later change. "
+            f"`history KEY --diff` shows it, and `rollback KEY --to-rev={self._span.before}` overwrites it"
+        )
+
+    def _title(self) -> str:
+        return f"Reverting {self._revisions()}"
+
+    def _revisions(self) -> str:
+        first, last = self._span.first, self._span.last
+        return f"revision {first}" if first == last else f"revisions {first} to {last}"

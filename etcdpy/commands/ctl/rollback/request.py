@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import shlex
+import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.suggestions import archive_flags, arguments_text
 from etcdpy.commands.ctl.help_texts import NAME
-from etcdpy.commands.ctl.usage import connection_flags
-from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.text_input import text_bytes, unwrap
 
 if TYPE_CHECKING:
@@ -33,12 +32,43 @@ class Target:
     notes: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Span:
+    """The revisions that `--revert` undoes, both included."""
+
+    first: int
+    last: int
+
+    @property
+    def before(self) -> int:
+        """The revision with the old values. Revision 1 is the empty store, and 0 would mean the newest."""
+        return max(self.first - 1, 1)
+
+
+def parse_span(options: Options) -> Span | None:
+    """Return the revisions of `--revert`, if it is given. Raises CommandError."""
+    if "revert" not in options.given:
+        return None
+    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", unwrap(options.text("revert")))
+    if found is None or not 1 <= int(found[1]) <= int(found[2] or found[1]):
+        text = "--revert must be a revision, such as 17, or the first and the last of several, such as 17-20"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    return Span(int(found[1]), int(found[2] or found[1]))
+
+
 def parse_selection(arguments: Sequence[str], options: Options) -> Selection:
     """Check the command line, and return the keys that it selects. Raises CommandError."""
     given = options.given
     problems = (
         ("to-rev" in given and "to-time" in given, "--to-rev and --to-time cannot be set at the same time"),
-        ("to-rev" not in given and "to-time" not in given, "--to-rev is missing: the revision to go back to"),
+        *(
+            ("revert" in given and name in given, f"--revert and --{name} cannot be set at the same time")
+            for name in ("to-rev", "to-time", "unchanged-since")
+        ),
+        (
+            given.isdisjoint(("revert", "to-rev", "to-time")),
+            "--revert or --to-rev is missing: the revision to undo, or the one to go back to",
+        ),
         *(
             (name in given and options.number(name) < 1, f"--{name} must be a revision, 1 or higher")
             for name in ("to-rev", "unchanged-since")
@@ -81,28 +111,11 @@ def check_selection(
 
 def continuing_command(options: Options, selection: Selection, target: Target, baseline: int) -> str:
     """Return a POSIX shell command that resumes this rollback. Passwords and tokens are omitted."""
-    words = [NAME, *connection_flags(options)]
-    if "command-timeout" in options.given:
-        words.append(f"--command-timeout={duration_text(options.seconds('command-timeout'))}")
-    if "max-request-bytes" in options.given:
-        words.append(f"--max-request-bytes={options.number('max-request-bytes')}")
-    flags = ["--prefix"] if selection.is_prefix else []
-    flags += (f"--to-rev={target.revision}", f"--unchanged-since={baseline}")
-    if target.timeline:
-        flags += (f"--from-backup={unwrap(options.text('from-backup'))}", f"--timeline={target.timeline}")
-        flags += (f"--identity={path}" for path in options.texts("identity"))
-    if options.values.get("yes"):  # `history` has no such flag
-        flags.append("--yes")
-    key = selection.key.decode("utf-8", "surrogateescape")
-    words += ("rollback", *flags, "--", key) if key.startswith("-") else ("rollback", key, *flags)
-    return " ".join(map(_quote, words))
+    flags = (f"--to-rev={target.revision}", f"--unchanged-since={baseline}", *repeated_flags(options, target))
+    return f"{NAME} {arguments_text(options, 'rollback', selection, *flags)}"
 
 
-def _quote(word: str) -> str:
-    if word.isprintable():
-        return shlex.quote(word)
-    data = word.encode("utf-8", "surrogateescape")
-    letters = (
-        chr(byte) if 32 <= byte < 127 and chr(byte) not in "\\'" else f"\\x{byte:02x}" for byte in data
-    )
-    return f"$'{''.join(letters)}'"
+def repeated_flags(options: Options, target: Target) -> list[str]:
+    """Return the flags that a resuming command takes over."""
+    is_confirmed = options.values.get("yes")  # `history` has no such flag
+    return [*archive_flags(options, target.timeline), *(["--yes"] if is_confirmed else [])]

@@ -1,0 +1,69 @@
+"""Finds what would stop a plan halfway: a missing permission, or a lack of space."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import PermissionDenied, Unimplemented
+from etcdpy.commands.ctl.changes.limits import find_forbidden_key
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.changes.limits import Limits
+    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.client import CommandClient
+
+PERMISSION: Final = "permission"
+SPACE_ADVICE: Final = "`etcdpyctl usage` shows how to free space"
+# What a server's quota charges for a put, besides its key and value.
+PUT_OVERHEAD_BYTES: Final = 256
+
+
+class Problem(NamedTuple):
+    """An objection to a plan. Scripts read `kind`."""
+
+    kind: str
+    text: str
+
+
+def find_problems(history: History, plan: Plan, limits: Limits) -> Iterator[Problem]:
+    """Yield the problems of a plan that has a pending change. Raises EtcdError."""
+    if (key := find_forbidden_key(history, plan, limits)) is not None:
+        yield Problem(PERMISSION, f"permission denied: this user may not write {key_label(key)}")
+    if text := _find_lack_of_space(history.client, plan, limits):
+        yield Problem("space", f"{text}; {SPACE_ADVICE}")
+
+
+def _find_lack_of_space(client: CommandClient, plan: Plan, limits: Limits) -> str:
+    """Estimate whether the puts fit. A probe with puts would raise the NOSPACE alarm if they do not."""
+    puts, size = plan.pending_puts()
+    if not puts:
+        return ""
+    status = _read_status(client)
+    if any("NOSPACE" in error for error in status.errors):
+        return "the cluster is out of space, and its NOSPACE alarm refuses puts"
+    needed = size + PUT_OVERHEAD_BYTES * puts
+    transactions = sum(1 for _ in limits.divide(plan.pending_sizes()))
+    # Writes reuse free pages, but the server checks each transaction against the size of the whole file.
+    if 0 < status.dbSizeQuota <= max(status.dbSizeInUse + needed, status.dbSize + needed // transactions):
+        return (
+            f"the changes need about {human_bytes(needed)} and may not fit: the database has "
+            f"{human_bytes(status.dbSize)}, and its quota is {human_bytes(status.dbSizeQuota)}"
+        )
+    return ""
+
+
+def _read_status(client: CommandClient) -> pb.StatusResponse:
+    """Return a member's status, or only its alarms. Some etcd releases restrict Status to root."""
+    with suppress(PermissionDenied, Unimplemented):
+        return client.try_call(rpcs.STATUS, pb.StatusRequest())
+    with suppress(PermissionDenied, Unimplemented):
+        return pb.StatusResponse(errors=map(str, client.try_call(rpcs.ALARM, pb.AlarmRequest()).alarms))
+    return pb.StatusResponse()

@@ -1,0 +1,64 @@
+"""Builds the commands that the output suggests, for a POSIX shell. They contain no password or token."""
+
+from __future__ import annotations
+
+import shlex
+from typing import TYPE_CHECKING
+
+from etcdpy.client.etcdctl_settings import variable_name
+from etcdpy.commands.ctl.help_texts import NAME
+from etcdpy.commands.ctl.usage import cluster_variables, connection_flags, flag_text
+from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.text_input import unwrap
+
+if TYPE_CHECKING:
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.changes.history import History, Selection
+
+
+def revert_command(history: History, first: int, last: int, *flags: str) -> str:
+    """Return the command that undoes what these revisions have done to the selected keys."""
+    span = str(first) if first == last else f"{first}-{last}"
+    return cluster_command(history.client.options, "rollback", history.selection, f"--revert={span}", *flags)
+
+
+def cluster_command(options: Options, command: str, selection: Selection, *flags: str) -> str:
+    """Return a command that names its cluster, even the default one. `options` must be those of a client."""
+    variables = cluster_variables(options)
+    words = [*(f"{name}={_quote(text)}" for name, text in variables.items()), NAME]
+    is_named = "endpoints" in options.given or variable_name("endpoints") in variables
+    if not (is_named or options.text("discovery-srv")):
+        words.append(_quote(f"--endpoints={flag_text(options, 'endpoints')}"))
+    return " ".join([*words, arguments_text(options, command, selection, *flags)])
+
+
+def arguments_text(options: Options, command: str, selection: Selection, *flags: str) -> str:
+    """Return what follows the program's name. A key with the byte 0 becomes the prefix before that byte."""
+    words = list(connection_flags(options))
+    if "command-timeout" in options.given:
+        words.append(f"--command-timeout={duration_text(options.seconds('command-timeout'))}")
+    if "max-request-bytes" in options.given:
+        words.append(f"--max-request-bytes={options.number('max-request-bytes')}")
+    key, zero, _ = selection.key.decode("utf-8", "surrogateescape").partition("\0")
+    if selection.is_prefix or zero:
+        flags = ("--prefix", *flags)
+    words += (command, *flags, "--", key) if key.startswith("-") else (command, key, *flags)
+    return " ".join(map(_quote, words))
+
+
+def archive_flags(options: Options, timeline: str) -> list[str]:
+    """Return the flags that select this timeline of the archive, or none if `timeline` is empty."""
+    if not timeline:
+        return []
+    identities = (f"--identity={path}" for path in options.texts("identity"))
+    return [f"--from-backup={unwrap(options.text('from-backup'))}", f"--timeline={timeline}", *identities]
+
+
+def _quote(word: str) -> str:
+    if word.isprintable():
+        return shlex.quote(word)
+    data = word.encode("utf-8", "surrogateescape")
+    letters = (
+        chr(byte) if 32 <= byte < 127 and chr(byte) not in "\\'" else f"\\x{byte:02x}" for byte in data
+    )
+    return f"$'{''.join(letters)}'"

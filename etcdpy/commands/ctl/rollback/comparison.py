@@ -1,0 +1,118 @@
+"""Fills the plan of a rollback, from the cluster's history and from the archive."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import CompactedError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.changes.history import net_events, side_by_side
+from etcdpy.commands.ctl.changes.steps import UNCHANGED
+from etcdpy.commands.ctl.rollback.merge import merge
+from etcdpy.commands.ctl.rollback.request import Target
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.rollback.archive import ArchivedKeys
+    from etcdpy.commands.ctl.rollback.request import Span
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+
+def plan_revert(history: History, plan: Plan, span: Span, options: Options) -> tuple[Target, int]:
+    """Plan `--revert`. Return the target, and the revision up to which the plan knows all writes."""
+    history.check_past("revert", span.last)
+    with _open_target(history, options, span.before) as (target, archived):
+        befores = history.pairs(span.before) if archived is None else archived.pairs()
+        afters = history.pairs(span.last)
+        if archived is not None and not history.has(span.last):
+            befores, afters = archived.advance(span.last)
+        current = history.header().revision
+        with Progress("Comparing", in_bytes=False):
+            merge(plan, befores, afters, history.pairs(current))
+    return target, current
+
+
+def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Target, int, int]:
+    """Plan `--to-rev` or `--to-time`.
+
+    Return the target, the baseline, and the revision up to which the plan knows all writes.
+    """
+    began = history.header().revision  # clients keep writing while an archive is replayed
+    for flag in ("to-rev", "unchanged-since"):
+        history.check_past(flag, options.number(flag))
+    with _open_target(history, options, options.number("to-rev")) as (target, archived):
+        baseline = _find_baseline(history, target, began, options)
+        thens = history.pairs(target.revision) if archived is None else archived.pairs()
+        if archived is None or history.has(baseline):
+            _compare(plan, thens, history.pairs(baseline))
+            return target, baseline, baseline
+        _compare(plan, *archived.advance(baseline))
+        return target, baseline, _record_compacted_writes(history, plan, archived)
+
+
+def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) -> None:
+    with Progress("Comparing", in_bytes=False):
+        for key, then, now in side_by_side(thens, nows):
+            plan.add(key, then, now)
+
+
+def _record_compacted_writes(history: History, plan: Plan, archived: ArchivedKeys) -> int:
+    """Record the writes that a watch can no longer report. Return the revision at which one can take over."""
+    end = archived.replay_rest(plan.record)
+    if history.has(end):
+        return end
+    current = history.header().revision
+    for event in net_events(archived.pairs(), history.pairs(current)):
+        plan.record(event)
+    sys.stderr.write(
+        f"Warning: the replay has ended at revision {end}, which the cluster has compacted. "
+        "A key that was created and deleted again after it counts as unchanged.\n"
+    )
+    return current
+
+
+@contextmanager
+def _open_target(
+    history: History, options: Options, revision: int
+) -> Iterator[tuple[Target, ArchivedKeys | None]]:
+    """Yield the target, and its keys if they come from the archive."""
+    if "from-backup" in options.given:
+        from etcdpy.commands.ctl.rollback.archive import open_archive
+
+        with open_archive(history, options, revision) as found:
+            yield found
+        return
+    try:
+        yield Target(revision), None
+    except CompactedError:
+        role = ", which has the old values," if "revert" in options.given else ""
+        raise CommandError(
+            f"revision {revision}{role} has been compacted; the oldest available revision is "
+            f"{history.oldest_revision()}. If there is an archive, pass --from-backup. {UNCHANGED}"
+        ) from None
+
+
+def _find_baseline(history: History, target: Target, began: int, options: Options) -> int:
+    """Return the revision after which written keys are left alone."""
+    if "unchanged-since" not in options.given:
+        baseline = max(began, target.revision)
+        # Only a warning, because an error would recur if each replay outlasts the retention.
+        if "from-backup" in options.given and not history.has(baseline):
+            baseline = history.oldest_revision()
+            sys.stderr.write(
+                f"Warning: the cluster has compacted revision {began}, at which this command began. "
+                f"Writes up to revision {baseline} are reverted too.\n"
+            )
+        return baseline
+    baseline = options.number("unchanged-since")
+    if baseline < target.revision:
+        text = f"--unchanged-since={baseline} is before revision {target.revision}, the rollback target"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    return baseline

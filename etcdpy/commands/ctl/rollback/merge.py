@@ -1,0 +1,37 @@
+"""The three-way merge of `rollback --revert`, from the keys before some revisions, after them, and now."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.ctl.changes.history import side_by_side
+from etcdpy.commands.ctl.changes.plan import KeyState
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+
+def merge(
+    plan: Plan, befores: Iterable[KeyValue], afters: Iterable[KeyValue], nows: Iterator[KeyValue]
+) -> None:
+    """Add the keys that the revisions have changed to the plan. Each state is sorted by key."""
+    upcoming = next(nows, None)
+    for key, before, after in side_by_side(befores, afters):
+        old, new = _content(before), _content(after)
+        if old == new:
+            continue
+        while upcoming is not None and upcoming.key < key:
+            upcoming = next(nows, None)
+        now = upcoming if upcoming is not None and upcoming.key == key else None
+        # `add` skips a key if one of the two versions has a lease.
+        if _content(now) == new or (now is not None and now.lease):
+            plan.add(key, before, now)
+        else:
+            plan.add(key, before, after, KeyState.RESTORED if _content(now) == old else KeyState.MODIFIED)
+
+
+def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:
+    return None if pair is None else (pair.value, pair.lease)

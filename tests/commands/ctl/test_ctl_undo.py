@@ -1,0 +1,262 @@
+"""`rollback --revert`, the printed undo commands and the guards of `apply`, on etcdpy and on etcd."""
+
+import json
+import signal
+
+import pytest
+
+from etcdpy.client import Client, rpcs
+from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
+from etcdpy.commands.commandline.parser import parse
+from etcdpy.commands.ctl.changes import writer
+from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.client import apply_environment
+from etcdpy.commands.ctl.history.past_events import PastEvents
+from etcdpy.commands.ctl.main import ROOT
+from etcdpy.proto import rpc_pb2 as pb
+from tests.commands.ctl.test_ctl_files import LOW, TWENTY
+from tests.commands.ctl.undoing import UndoScene
+from tests.operations.backup.histories import history, history_text
+from tests.operations.backup.rolling_back import PATIENT
+from tests.support.server import Server
+
+pytestmark = pytest.mark.cluster
+
+QUOTA_BYTES = 16 << 20
+
+
+@pytest.fixture(scope="module", params=["candidate", "reference"])
+def served(request, tmp_path_factory):
+    kind, directory = request.getfixturevalue(request.param), tmp_path_factory.mktemp("undo")
+    flags = (*LOW, f"--quota-backend-bytes={QUOTA_BYTES}")
+    with Server(kind, directory, flags) as server, Client(server.endpoint, timeout=30) as client:
+        yield server.endpoint, client
+
+
+@pytest.fixture
+def scene(served, tmp_path, capfd, monkeypatch):
+    return UndoScene(*served, tmp_path, capfd, monkeypatch)
+
+
+def test_every_combination_of_before_after_and_now(scene):
+    """A key's name has its three states: absent, empty, a value, or leased."""
+    names = [f"{before}{after}{now}" for before in "-eaL" for after in "-eaL" for now in "-eaL"]
+    lease, revisions = scene.client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=600)).ID, []
+    values = {"e": "", "a": "a", "L": "a"}
+    for moment in range(3):
+        scene.clear()
+        for name in names:
+            if (state := name[moment]) != "-":
+                scene.client.put(scene.prefix + name, values[state], lease=lease if state == "L" else 0)
+        revisions.append(scene.revision)
+    report = scene.decode(scene.revert(f"{revisions[0] + 1}-{revisions[1]}", "-y", "-wjson", code=1))
+    states = {name: name[0 if name[1] == name[2] and "L" not in name else 2] for name in names}
+    assert scene.keys == {name: values[state] for name, state in states.items() if state != "-"}
+    assert set(report["keys"]["modified"]) == {name for name in names if set(name) == set("-ea")}
+    assert set(report["keys"]["leased"]) == {name for name in names if "L" in name and name[0] != name[1]}
+
+
+def test_two_deployments_are_undone_newest_first_and_the_undo_too(scene):
+    scene.put(host="db1", password="for-db1")
+    first, second = scene.deploy(host="db2", password="wrong"), scene.deploy(host="db2", password="for-db2")
+    scene.paste(second)
+    report = scene.paste(first)
+    assert scene.keys == {"host": "db1", "password": "for-db1"}
+    assert scene.paste(first)["outcome"] == "unchanged"
+    scene.paste(report["revert_command"])
+    assert scene.keys == {"host": "db2", "password": "wrong"}
+
+
+def test_the_preview_of_a_revert_with_a_conflict(scene):
+    first, root = scene.put(a="1", b="1", gone="1") + 1, scene.prefix
+    last = scene.put(a="2", b="2", gone=None, new="2")
+    now = scene.put(b="theirs")
+    assert scene.revert(f"{first}-{last}", "--dry-run", "--diff", code=1).startswith(
+        f"create    {root}gone\n    +1\nchange    {root}a\n    -2\n    +1\ndelete    {root}new\n    -2\n"
+        f"modified  {root}b\nEndpoints: {scene.endpoint}\nReverting revisions {first} to {last}: "
+    )
+    assert scene.decode(scene.revert(first + 1, "-wjson", code=1))["status"] == "incomplete"
+    assert "1 key cannot be reverted" in scene.errors
+    assert scene.json(last, "--dry-run", "--diff")["diffs"][0]["lines"] == ["-theirs", "+2"]
+    scene.revert(f"{first}-{now + 1}", "-y", code=1)
+    assert ("future revision" in scene.errors, scene.revision) == (True, now)
+
+
+def test_a_write_during_a_revert_is_a_conflict(scene):
+    output = scene.deploy(a="1", b="1")
+    scene.before_write(lambda: scene.put(a="theirs"))
+    assert scene.paste(output, code=1)["keys"] == {"deleted": ["b"], "modified": ["a"]}
+
+
+def test_an_interrupted_revert_resumes(scene):
+    output = scene.deploy(TWENTY)
+    scene.before_write(lambda: scene.handlers[signal.SIGTERM](signal.SIGTERM, None))
+    assert scene.paste(scene.paste(output, code=5)["command"])["keys"] == {"deleted": list(TWENTY)}
+
+
+def test_printed_commands_name_the_cluster_of_the_variable(scene, monkeypatch):
+    scene.save(a="1", b="1")
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", scene.endpoint)
+    report = json.loads(scene.run(*PATIENT, "apply", str(scene.file), "-y", "-wjson"))
+    assert report["undo_command"].startswith("etcdpyctl ")
+    assert "--yes" not in report["revert_command"]
+    listed = scene.run(*PATIENT, "history", scene.prefix, "--prefix")
+    assert listed.endswith(f"  {report['revert_command']}\n")
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", f"unix://{scene.file}")
+    assert (scene.paste(listed)["endpoints"], scene.keys) == ([scene.endpoint], {})
+
+
+@pytest.mark.parametrize(
+    ("variables", "start"),
+    [
+        ({}, "etcdpyctl --endpoints=127.0.0.1:2379"),
+        ({"ETCDCTL_ENDPOINTS": ""}, "ETCDCTL_ENDPOINTS=127.0.0.1:2379 etcdpyctl"),
+        (
+            {"ETCDCTL_ENDPOINTS": "[::1]:1,b:2", "ETCDCTL_USER": "a:pw"},
+            "ETCDCTL_ENDPOINTS='[::1]:1,b:2' etcdpyctl",
+        ),
+        ({"ETCDCTL_DISCOVERY_SRV": "a.test"}, "ETCDCTL_DISCOVERY_SRV=a.test etcdpyctl"),
+    ],
+)
+def test_each_way_to_choose_a_cluster_is_repeated(variables, start, monkeypatch):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    options = apply_environment(parse(ROOT, ["history", "k"]).options)
+    assert cluster_command(options, "history", Selection(b"k", is_prefix=False)) == f"{start} history k"
+
+
+def test_a_transaction_that_may_still_commit_has_no_undo_command(scene):
+    first = scene.revision + 1
+
+    def delay(_send):
+        raise DeadlineExceeded("Deadline Exceeded", Code.DEADLINE_EXCEEDED, maybe_applied=True)
+
+    scene.save(TWENTY)
+    scene.on_write = [lambda send: send(), *[delay] * writer.FAILURES_MAX]
+    assert "rollback" not in scene.apply("-y", code=1)
+    for text in ("outcome is unknown", f" history {scene.prefix}k08 ", f"--revert={first}-REVISION"):
+        assert text in scene.errors
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_the_undo_covers_the_transaction_that_crosses_the_quota(scene, is_applied):
+    def cross(send):
+        if is_applied:
+            send()
+        raise NoSpace("no space", Code.RESOURCE_EXHAUSTED, maybe_applied=True)
+
+    scene.save(TWENTY)
+    scene.on_write = [lambda send: send(), cross]
+    scene.paste(scene.apply("-y", code=1))
+    assert scene.keys == {}
+
+
+def test_a_dry_run_reports_a_lack_of_space(scene):
+    def problems():
+        return [problem["kind"] for problem in scene.report("--dry-run")["problems"]]
+
+    scene.save({str(number): "v" * 16_384 for number in range(QUOTA_BYTES // 16_384)})
+    assert problems() == ["space"]
+    scene.save(a="1")
+    assert problems() == []
+    alarm = {"alarm": pb.NOSPACE, "memberID": 1}
+    scene.client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, **alarm))
+    try:
+        assert problems() == ["space"]
+    finally:
+        scene.client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, **alarm))
+
+
+def test_max_deletes(scene):
+    now = scene.put(a="1", b="1", c="1")
+    scene.save(a="2")
+    for flags in (("--max-deletes=0", "--dry-run"), ("--max-deletes=1", "-y")):
+        report = scene.report("--prune", *flags, code=1)
+        assert (report["status"], report["problems"][0]["kind"]) == ("refused", "max-deletes")
+    scene.apply("--max-deletes=-1", "-y", code=128)
+    assert scene.revision == now
+    scene.apply("--prune", "--max-deletes=2", "-y")
+    assert scene.keys == {"a": "2"}
+
+
+def review(scene):
+    """Run a dry run, and return the flags that apply what it has shown."""
+    scene.put(changed="old", equal="new", pruned="old")
+    scene.save(changed="new", equal="new", added="new")
+    return "--prune", scene.apply("--prune", "--dry-run").split()[-1]
+
+
+@pytest.mark.parametrize(
+    ("key", "values"),
+    [
+        *((key, ["hotfix"]) for key in ("changed", "equal", "pruned", "added", "unlisted")),
+        *((key, [None]) for key in ("changed", "equal")),
+        ("added", ["hotfix", None]),
+    ],
+)
+def test_a_hotfix_after_the_review_stops_all_writes(scene, key, values):
+    flags = review(scene)
+    revisions = [scene.put({key: value}) for value in values]
+    report = scene.report(*flags, "-y", code=1)
+    assert (report["status"], report["keys"]["modified"], scene.revision) == ("refused", [key], revisions[-1])
+
+
+def test_a_hotfix_is_found_if_the_watch_is_silent(scene, monkeypatch):
+    def read_nothing(events, *_):
+        events.is_confirmed = False
+        return ()
+
+    flags = review(scene)
+    scene.put(equal=None)
+    monkeypatch.setattr(PastEvents, "read", read_nothing)
+    assert scene.report(*flags, "-y", code=1)["status"] == "refused"
+
+
+def test_a_hotfix_just_before_the_first_transaction_stops_all_writes(scene):
+    flags = review(scene)
+    scene.before_write(lambda: scene.put(changed="hotfix"))
+    assert scene.report(*flags, "-y", code=1)["outcome"] == "unchanged"
+    assert "--unchanged-since has stopped" in scene.errors
+
+
+def test_a_reviewed_run_can_be_repeated_until_its_revision_is_compacted(scene):
+    flags = review(scene)
+    scene.put(changed="new")
+    scene.client.put("elsewhere", "1")
+    assert [scene.report(*flags, "-y")["outcome"] for _ in range(2)] == ["changed", "unchanged"]
+    scene.client.compact(scene.revision)
+    for flag, code, text in (
+        (flags[1], 1, "has been compacted"),
+        ("--unchanged-since=999999", 1, "future revision"),
+        ("--unchanged-since=0", 128, "must be a revision"),
+    ):
+        scene.apply(flag, "-y", code=code)
+        assert text in scene.errors
+
+
+def test_history_shows_text_as_text(scene):
+    for value in ("C:\\apps", "a {\n\tb\x1b\n}\n", None):
+        scene.put(k=value)
+
+    def details(flag):
+        table = history_text(scene, flag).partition("\n\n")[0]
+        return [line[10:] for line in table.split("\n") if line[0] == " "]
+
+    lines = ("a {", "\tb\\x1b", "}")
+    assert details("--values") == ["value:", *(f"| {line}" for line in lines), "value: C:\\apps"]
+    assert details("--diff")[:5] == [*(f"-{line}" for line in lines), "@@ -1 +1,3 @@", "-C:\\apps"]
+    oldest = history(scene, "--diff")["changes"][-1]
+    assert (oldest["diff"], "value" in oldest) == (["+C:\\x5capps"], False)
+
+
+def test_a_folder_without_the_flag_gets_a_hint(scene):
+    then = scene.put(a="1")
+    scene.clear()
+    for command in (
+        ["history"],
+        ["rollback", f"--to-rev={then}", "--dry-run"],
+        ["rollback", f"--revert={then + 1}", "--dry-run"],
+    ):
+        for key in (scene.prefix, scene.prefix[:-1], f"{scene.prefix}a"):
+            assert ("add --prefix" in scene.ctl(*command, key)) != key.endswith("a")
