@@ -24,6 +24,7 @@ from tests.support.server import Server
 
 from .tools import machine, save
 
+PROGRAM = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 VALUE_BYTES = 1024
 FOLDERS = 3
 RANGES = re.compile(r'^grpc_server_started_total\{grpc_method="Range".* (\S+)$', re.MULTILINE)
@@ -44,9 +45,11 @@ def count_ranges(server: Server) -> int:
         return sum(int(float(value)) for value in RANGES.findall(response.read().decode()))
 
 
-def run(server: Server, output: Path, *arguments: str) -> dict[str, float]:
+def run(
+    server: Server, output: Path, *arguments: str, program: tuple[str, ...] = PROGRAM
+) -> dict[str, float]:
     """Run one command with its standard output in a file. Return what it has cost."""
-    command = (sys.executable, "-m", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}", *arguments)
+    command = (*program, f"--endpoints={server.endpoint}", *arguments)
     ranges, started = count_ranges(server), time.monotonic()
     with (
         output.open("wb") as file,
