@@ -460,3 +460,45 @@ def test_stopped_member_is_reported_and_can_be_tried_again(
     etcd.start()
     console.get_by_role("button", name="Try again").click()
     expect(row(console, "k")).to_be_visible()
+
+
+def test_typed_text_is_discarded_only_after_a_question(console: Page, etcd_client: Client) -> None:
+    etcd_client.put("key", "old\r\n")
+    open_key(console, "key")
+    start_editing(console)
+    area = console.get_by_role("dialog").get_by_label("Value")
+    discard = console.get_by_role("button", name="Discard")
+    may_leave = "() => window.dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+    for name in ("Edit", "New key"):
+        opening = console.get_by_role("button", name=name, exact=True)
+        opening.click()
+        area.press("Escape")  # nothing was typed
+        expect(console.locator("dialog")).to_have_count(0)
+        opening.click()
+        area.fill("typed")
+        for _ in range(2):
+            area.press("Escape")
+            discard.press("Escape")
+            expect(area).to_have_value("typed")
+        assert not console.evaluate(may_leave)
+        console.get_by_role("button", name="Cancel").click()
+        discard.click()
+        expect(console.locator("dialog")).to_have_count(0)
+        assert console.evaluate(may_leave)
+
+
+@pytest.mark.parametrize("is_prefix", [True, False])
+def test_a_deleted_value_leaves_the_screen(console: Page, etcd_client: Client, is_prefix: bool) -> None:
+    etcd_client.put("/app/key", "old")
+    open_key(console, "/app/key&prefix=/app/")
+    start_editing(console)
+    expect(value(console)).to_have_text("old")
+    if is_prefix:
+        console.get_by_role("button", name="Delete this prefix").click()
+        console.get_by_label("Type /app/ to confirm").fill("/app/")
+    else:
+        etcd_client.delete("/app/key")
+        console.get_by_role("button", name="Delete", exact=True).click()
+    console.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    expect(console.get_by_label("Selected key")).to_contain_text("The key does not exist")
+    expect(value(console)).to_have_count(0)

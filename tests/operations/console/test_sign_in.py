@@ -92,7 +92,8 @@ def test_a_refused_person_sees_what_is_allowed(signed_out: Page, etcd: Etcd) -> 
     page = signed_out
     page.goto(f"{etcd.url}/console/#/keys")
     sign_in(page, "alice")
-    expect(page.get_by_role("alert")).to_contain_text("etcdserver: permission denied")
+    expect(page.get_by_role("note")).to_contain_text("Your roles do not give you access to all keys.")
+    expect(page.get_by_role("alert")).to_have_count(0)
     page.get_by_role("link", name="keys that start with /allowed/").click()
     expect(page.get_by_role("treeitem", name="a")).to_be_visible()
     page.get_by_role("navigation").get_by_role("link", name="Watch").click()
@@ -104,3 +105,19 @@ def test_a_refused_person_sees_what_is_allowed(signed_out: Page, etcd: Etcd) -> 
     page.get_by_role("button", name="Sign in as somebody else").click()
     sign_in(page, "root")
     expect(page.get_by_role("treeitem", name="/allowed/")).to_be_visible()
+
+
+def test_administration_is_offered_only_with_the_root_role(signed_out: Page) -> None:
+    page = signed_out
+    sign_in(page, "alice")
+    page.get_by_role("switch", name="Edit").check()
+    page.get_by_role("link", name="Users").click()
+    expect(page.get_by_role("heading", name="User alice")).to_be_visible()
+    expect(page.get_by_role("region", name="User alice").get_by_role("button")).to_have_count(0)
+    page.get_by_role("link", name="Cluster").click()
+    expect(page.get_by_role("heading", name="The cluster is")).to_be_visible()
+    expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+    page.get_by_role("button", name="Sign out alice").click()
+    sign_in(page, "root")
+    for name in ("Compact", "Defragment", "Download a snapshot"):
+        expect(page.get_by_role("button", name=name)).to_be_visible()

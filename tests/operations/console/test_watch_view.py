@@ -79,7 +79,7 @@ def test_a_watch_needs_the_right_to_read(console: Page, etcd: Etcd, etcd_client:
     enable_auth(etcd_client)
     console.goto(f"{etcd.url}/console/#/watch")
     sign_in(console, "alice")
-    expect(console.get_by_role("alert")).to_contain_text("permission denied")
+    expect(console.get_by_role("note")).to_contain_text("do not give you access to all keys")
     console.get_by_label("Prefix").fill("/allowed/")
     console.get_by_role("button", name="Watch").click()
     expect(console.get_by_text("Watching from revision 2.")).to_be_visible()

@@ -112,10 +112,17 @@ function watchError(reason) {
   return new CallError({PermissionDenied: PERMISSION_DENIED, Unauthenticated: UNAUTHENTICATED}[code] ?? 0, message);
 }
 
-/** Sign in and keep the token for all later calls. */
+/** Sign in and keep the token for all later calls. Return the user's roles, or null if they cannot be read. */
 export async function signIn(name, password) {
   const response = await send("/v3/auth/authenticate", {name, password});
   token = (await response.json()).token;
+  try {
+    // `call` could wait for the sign-in that is in progress.
+    const {roles = []} = await (await send("/v3/auth/user/get", {name})).json();
+    return roles;
+  } catch {
+    return null;
+  }
 }
 
 /** Forget the token. */

@@ -8,7 +8,7 @@ import {button, element, field} from "./dom.js";
  * `submit` receives the form's fields by name. The dialog closes when it returns. If it throws, the dialog shows the
  * message and stays open. Returns undefined if the user cancels.
  */
-export function openDialog({title, content, submitLabel, submit, isDangerous = false, isWide = false}) {
+export function openDialog({title, content, submitLabel, submit, cancelLabel = "Cancel", isDangerous = false, isWide = false}) {
   return new Promise((resolve) => {
     let result;
     const message = element("p", {class: "error", role: "alert", hidden: true});
@@ -19,7 +19,7 @@ export function openDialog({title, content, submitLabel, submit, isDangerous = f
       element("h2", {}, title),
       content,
       message,
-      element("div", {class: "buttons"}, button("Cancel", () => dialog.close()), confirm),
+      element("div", {class: "buttons"}, button(cancelLabel, () => dialog.close()), confirm),
     );
     const dialog = element("dialog", {"aria-label": title, class: isWide && "wide"}, form);
     form.addEventListener("submit", async (event) => {

@@ -55,7 +55,7 @@ async function showLocation() {
     }
   } catch (error) {
     if (current === opened) {
-      replaceChildren(container, errorView(error, reopenView));
+      replaceChildren(container, errorView(error, reopenView, "this view"));
     }
   }
 }

@@ -45,13 +45,17 @@ export function forgetUser() {
   setUser("", false);
 }
 
-/** Return an error message with buttons that may help. `retry` repeats the failed action. */
-export function errorView(error, retry) {
+/**
+ * Return the message for a failed read, with buttons that may help. `retry` repeats the read.
+ *
+ * A denied read is normal for a restricted user, so it is not shown as an error. `subject` names what was read.
+ */
+export function errorView(error, retry, subject = "this") {
   const signInLabel = userName ? "Sign in as somebody else" : "Sign in";
   return element(
     "div",
-    {class: "error", role: "alert"},
-    element("p", {}, error.message),
+    error.isPermissionDenied ? {role: "note"} : {class: "error", role: "alert"},
+    element("p", {}, error.isPermissionDenied ? `Your roles do not give you access to ${subject}.` : error.message),
     error.message.startsWith(COMMON_NAME_REFUSED) && element("p", {class: "hint"}, COMMON_NAME_ADVICE),
     element(
       "div",
@@ -81,7 +85,8 @@ async function changeUser() {
   }
 }
 
-function setUser(name, hasDeclined) {
+function setUser(name, hasDeclined, roles = null) {
+  document.body.classList.toggle("restricted", roles !== null && !roles.includes("root"));
   userName = name;
   isDeclined = hasDeclined;
   account.textContent = name ? `Sign out ${name}` : "Sign in";
@@ -105,8 +110,8 @@ async function showDialog(hint) {
     ],
     submitLabel: "Sign in",
     submit: async ({name, password}) => {
-      await signIn(name, password);
-      setUser(name, false);
+      const roles = await signIn(name, password);
+      setUser(name, false, roles);
       return true;
     },
   });

@@ -26,7 +26,7 @@ export class MemberTable {
     this.rows = new Map();
     this.body = element("tbody", {role: "rowgroup"});
     const headings = COLUMNS.map(([heading]) => element("th", {role: "columnheader", scope: "col"}, heading));
-    const actionHeading = element("th", {role: "columnheader", scope: "col", class: "edit-only"}, "Actions");
+    const actionHeading = element("th", {role: "columnheader", scope: "col", class: "edit-only root-only"}, "Actions");
     // The ARIA roles are explicit, because browsers drop the implicit ones when the rows are shown as cards.
     this.element = element(
       "div",
@@ -72,7 +72,7 @@ export class MemberTable {
           ? element("th", {role: "rowheader", scope: "row"})
           : element("td", {role: "cell", "data-heading": heading});
       }),
-      element("td", {role: "cell", "data-heading": "Actions", class: "edit-only row-actions"}),
+      element("td", {role: "cell", "data-heading": "Actions", class: "edit-only root-only row-actions"}),
     );
   }
 }

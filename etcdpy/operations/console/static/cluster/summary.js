@@ -37,7 +37,7 @@ function notice({level, code, members, text, remedy, command, page}, cluster, di
     ),
     alarm &&
       button("Disarm", () => disarm(alarm), {
-        class: "edit-only",
+        class: "edit-only root-only",
         "aria-label": `Disarm ${alarm.type} of ${cluster.name(alarm.memberId)}`,
       }),
   );

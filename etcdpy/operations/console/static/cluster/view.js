@@ -26,7 +26,7 @@ export async function show(container, _parameters, signal) {
   const table = new MemberTable(cluster, MEMBER_ACTIONS, run);
   const maintenance = element(
     "div",
-    {class: "toolbar edit-only"},
+    {class: "toolbar edit-only root-only"},
     button("Compact the history", () => run(compact)),
     button("Download a snapshot", () => run(downloadSnapshot)),
   );

@@ -61,17 +61,40 @@ export async function createKey(prefix) {
  * Show a dialog whose result is `{key, value, ttl}`, then the review. Returns the saved key, or null.
  *
  * Cancelling the review leads back to the dialog, whose fields still have what was typed.
+ * Typed text is discarded only after a confirmation.
  */
 async function editAndSave(current, editor) {
-  for (;;) {
-    const edited = await openDialog({...editor, submitLabel: "Review", isWide: true});
-    if (edited === undefined) {
-      return null;
+  const inputs = [...element("div", {}, editor.content).querySelectorAll("input, textarea")];
+  const initial = inputs.map((one) => one.value);
+  const isEdited = () => inputs.some((one, index) => one.value !== initial[index]);
+  const askBeforeLeaving = (event) => isEdited() && event.preventDefault();
+  window.addEventListener("beforeunload", askBeforeLeaving);
+  try {
+    for (;;) {
+      const edited = await openDialog({...editor, submitLabel: "Review", isWide: true});
+      if (edited === undefined) {
+        // Ask after the dialog has closed, because browsers do not let a page block a repeated Escape.
+        if (!isEdited() || (await confirmDiscarding())) {
+          return null;
+        }
+      } else if (await saveValue(edited.key, current, edited.value, edited.ttl)) {
+        return edited.key;
+      }
     }
-    if (await saveValue(edited.key, current, edited.value, edited.ttl)) {
-      return edited.key;
-    }
+  } finally {
+    window.removeEventListener("beforeunload", askBeforeLeaving);
   }
+}
+
+function confirmDiscarding() {
+  return openDialog({
+    title: "Discard your changes?",
+    content: element("p", {}, "What you have typed is not saved."),
+    submitLabel: "Discard",
+    cancelLabel: "Keep editing",
+    isDangerous: true,
+    submit: () => true,
+  });
 }
 
 /**
@@ -138,11 +161,11 @@ export function deleteKey(current) {
     label: "Delete",
     action: async () => {
       const key = encodeBytes(current.key);
-      const {succeeded} = await transaction(key, current, {request_delete_range: {key}});
-      if (!succeeded) {
+      const {succeeded, responses} = await transaction(key, current, {request_delete_range: {key}});
+      if (!succeeded && responses[0].response_range.kvs) {
         throw new Error("The key has changed meanwhile. Nothing was deleted.");
       }
-      notify("Deleted.");
+      notify(succeeded ? "Deleted." : "The key was already deleted.");
     },
   });
 }

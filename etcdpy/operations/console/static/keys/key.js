@@ -41,7 +41,7 @@ export async function showKey(container, parameters, {open, reloadList, signal})
     );
   } catch (error) {
     if (error.name !== "AbortError") {
-      replaceChildren(container, back, title, errorView(error, reload));
+      replaceChildren(container, back, title, errorView(error, reload, "this key"));
     }
   }
 }

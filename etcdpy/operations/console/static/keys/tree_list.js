@@ -96,7 +96,7 @@ export class TreeList {
     this.list.element.hidden = !this.tree.root.children.length;
     replaceChildren(
       this.summary,
-      errorView(error, retry),
+      errorView(error, retry, this.tree.root.prefix ? "all keys with this prefix" : "all keys"),
       error.isPermissionDenied && readableKeys("keys", this.tree.signal),
     );
   }

@@ -60,6 +60,7 @@ export function show(container, parameters, signal) {
   async function removePrefix(prefix) {
     if (await deletePrefix(prefix)) {
       showList();
+      update(shown); // the selected key may be among the deleted ones
     }
   }
 

@@ -21,7 +21,7 @@ export async function overview({signal, reload}) {
       throw error;
     }
     const own = currentUser() && (await userPage(currentUser(), {signal, reload}));
-    return [status(isEnabled), errorView(error, reload), own];
+    return [status(isEnabled), errorView(error, reload, "other users"), own];
   }
   const [{users = []}, {roles = []}] = lists;
   const tables = new Tables(users, roles);

@@ -11,7 +11,7 @@ export async function rolePage(name, {signal, reload}) {
   const rows = (await readRole(name, signal)).map((one) => [
     ACCESS_LABELS[one.access],
     describeKeys(one),
-    !isRoot && button("Revoke", run(() => revokePermission(name, one)), {class: "edit-only"}),
+    !isRoot && button("Revoke", run(() => revokePermission(name, one)), {class: "edit-only root-only"}),
   ]);
   return element(
     "section",
@@ -20,7 +20,7 @@ export async function rolePage(name, {signal, reload}) {
     isRoot && element("p", {class: "hint"}, "Users with this role can do everything, also change users and members."),
     element(
       "div",
-      {class: "toolbar edit-only"},
+      {class: "toolbar edit-only root-only"},
       !isRoot && button("Grant permission", run(() => grantPermission(name))),
       button("Delete role", () => deleteRole(name), {class: "danger"}),
     ),

@@ -13,7 +13,7 @@ export async function userPage(name, {signal, reload}) {
   const rows = roles.map((role, index) => [
     roleLink(role),
     permissions[index].map((one) => element("div", {}, describePermission(one))),
-    button("Revoke", run(() => revokeRole(name, role)), {class: "edit-only", "aria-label": `Revoke role ${role}`}),
+    button("Revoke", run(() => revokeRole(name, role)), {class: "edit-only root-only", "aria-label": `Revoke role ${role}`}),
   ]);
   return element(
     "section",
@@ -21,7 +21,7 @@ export async function userPage(name, {signal, reload}) {
     element("h1", {}, `User ${name}`),
     element(
       "div",
-      {class: "toolbar edit-only"},
+      {class: "toolbar edit-only root-only"},
       button("Grant role", run(() => grantRole(name, roles))),
       button("Change password", () => changePassword(name)),
       button("Delete user", () => deleteUser(name), {class: "danger"}),

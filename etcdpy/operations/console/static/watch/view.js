@@ -37,7 +37,8 @@ export function show(container, parameters, signal) {
       }
     } catch (error) {
       if (!stopped.aborted) {
-        replaceChildren(state, errorView(error, follow), error.isPermissionDenied && readableKeys("watch", stopped));
+        const message = errorView(error, follow, prefix ? "all keys with this prefix" : "all keys");
+        replaceChildren(state, message, error.isPermissionDenied && readableKeys("watch", stopped));
       }
     }
   }
