@@ -107,6 +107,41 @@ def test_odd_keys_and_values_survive(scene, form):
     assert (scene.revision, scene.ctl("dump", scene.prefix, "-w", form)) == (now, text)
 
 
+def test_hidden_names_of_a_folder_are_listed_and_never_pruned(scene):
+    scene.file.mkdir()
+    for name in ("a", ".env"):
+        (scene.file / name).write_text("new")
+    hidden = {".env": "old", ".git/config": "old", "db/.absent": "old"}
+    scene.put(hidden, a="old", b="old")
+    flags = ("--format=dir", f"--dest-prefix={scene.prefix}", "--prune")
+    assert f"skipped   {scene.prefix}.env\n" in scene.apply(*flags, "--dry-run")
+    scene.before_write(lambda: scene.put({".late": "theirs"}))
+    assert scene.report(*flags, "-y")["skipped"] == [base64.b64encode(scene.root + b".env").decode()]
+    assert scene.keys == {**hidden, ".late": "theirs", "a": "new"}
+
+
+def test_leased_keys_of_an_export_are_neither_written_nor_pruned(scene):
+    scene.put(a=b"\xff", empty="")
+    scene.put_leased("lock")
+    scene.file.write_text(scene.ctl("get", scene.prefix, "--prefix", "-wjson"))
+    scene.clear()
+    assert "because of a lease in the export: 1 key" in scene.apply("--format=etcdctl", "-y")
+    scene.apply("--format=etcdctl", f"--dest-prefix={scene.prefix}", "--prune", "-y", code=128)
+    assert scene.keys == {"a": "\xff", "empty": ""}
+    scene.put({f"copy{scene.prefix}{name}": "old" for name in ("lock", "other")})
+    report = scene.report("--format=etcdctl", f"--dest-prefix={scene.prefix}copy", "--prune", "-y")
+    assert report["keys"]["deleted"] == [f"copy{scene.prefix}other"]
+
+
+def test_pruning_a_prefix_without_any_key_of_the_file_warns(scene):
+    scene.put({"staging/a": "old", "staging/b": "old", "production/a": "old"})
+    scene.save(a="new")
+    scene.apply("--prune", "--dry-run", f"--dest-prefix={scene.prefix}staging/")
+    assert "Warning" not in scene.errors
+    scene.apply("--prune", "--dry-run", f"--dest-prefix={scene.prefix}")
+    assert "--prune deletes 3 keys there" in scene.errors
+
+
 def test_dump_at_a_revision_without_leased_keys(scene):
     then = scene.put({b"\xff": "v", "": "self"}, b="1", a="x\ny\n")
     scene.put(b="2")

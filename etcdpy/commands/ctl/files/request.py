@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.etcdctl_settings import split_user, variable_name
 from etcdpy.commands.commandline.errors import (
@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.commandline.parser import Options
+
+# The formats whose names are whole keys.
+_EXPORTS: Final = ("etcdctl", "consul")
 
 
 def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
@@ -47,6 +50,12 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     if prunes and not file.values:
         problem = "--prune would delete the whole prefix; use `del --prefix` for that"
         raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
+    if prunes and options.text("format") in _EXPORTS and all(key.startswith(prefix) for key in file.values):
+        raise CommandError(
+            "the export's keys already begin with --dest-prefix, so it would be doubled, and --prune would "
+            "delete the originals; leave out both flags, or use a file from `dump`",
+            EXIT_BAD_ARGUMENTS,
+        )
     for problem in file.warnings:
         warn(problem)
     warn_about_destination(file, prefix, prunes=prunes)
@@ -62,7 +71,7 @@ def _check_format(options: Options) -> str:
         problem = f"--format must be one of {', '.join(FORMATS)}; tree is nested YAML or JSON"
     elif name == "dump" or "dest-prefix" in options.given:
         return name
-    elif name not in ("etcdctl", "consul"):
+    elif name not in _EXPORTS:
         problem = f"--format={name} needs a prefix for the names, such as --dest-prefix=/app/"
     elif options.is_set("prune"):
         problem = "--prune needs --dest-prefix, because an export does not say which prefix it covers"

@@ -72,8 +72,8 @@ def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
 
 
 def _export_tokens(text: str, opening: str, command: str) -> Iterator[Token]:
-    first = text.lstrip()[:1]
-    if first not in (opening, "/", "#"):  # the scanner explains comments
+    first = text.lstrip()[:2]
+    if not first.startswith((opening, "//", "/*", "#")):  # the scanner explains comments
         problem = f"the file does not begin with {opening}" if first else "the file is empty"
         raise FileError(1, f"{problem}; expected the output of `{command}`")
     return json_tokens(text, allows_all_types=True)

@@ -1,0 +1,255 @@
+"""The formats of `apply --format` and the warnings about prefixes, without a server."""
+
+import json
+import os
+import tracemalloc
+
+import pytest
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.parser import parse
+from etcdpy.commands.ctl.commands import ROOT
+from etcdpy.commands.ctl.files import key_file
+from etcdpy.commands.ctl.files.formats import env, folder, tree
+from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, LEVELS_MAX, SizeLimit
+from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
+from etcdpy.commands.ctl.files.request import read_target
+from etcdpy.commands.ctl.files.tokens import FileError
+
+VALUES = {b"db/port": b"010", b"motd": "gr\u00fc\u00df\n$USER".encode(), b"none": b""}
+# The fields are those of etcdctl 3.7, and of `Entry` in Consul's command/kv/impexp.
+ETCDCTL = (
+    '{"header":{"cluster_id":14841639068965178418,"member_id":1,"revision":5,"raft_term":2},"kvs":['
+    '{"key":"ZGIvcG9ydA==","create_revision":2,"mod_revision":2,"version":1,"value":"MDEw"},'
+    '{"key":"bG9jaw==","create_revision":3,"mod_revision":3,"version":1,"value":"dg==","lease":7587},'
+    '{"key":"bW90ZA==","create_revision":4,"mod_revision":4,"version":1,"value":"Z3LDvMOfCiRVU0VS"},'
+    '{"key":"bm9uZQ==","create_revision":5,"mod_revision":5,"version":1}],"count":4}\n'
+)
+ENTRIES = (("db/port", "MDEw"), ("motd", "Z3LDvMOfCiRVU0VS"), ("none", ""))
+CONSUL = json.dumps([{"key": key, "flags": 0, "value": value} for key, value in ENTRIES], indent="\t")
+SAMPLES = (
+    ("tree", "# note\n---\ndb:\n  port: 010 # note\nmotd: |-\n  gr\u00fc\u00df\n  $USER\nnone:\n"),
+    ("tree", '{\n"db": {"port": "010"},\n"motd": "gr\u00fc\u00df\\n$USER", "none": "", "no keys": {}}'),
+    ("env", '# note\n\nexport db/port = 010 # note\nmotd="gr\u00fc\u00df\n$USER"\nnone= # note\n'),
+    ("etcdctl", ETCDCTL),
+    ("consul", CONSUL),
+)
+each_sample = pytest.mark.parametrize(("form", "text"), SAMPLES, ids=[form for form, _ in SAMPLES])
+
+
+@each_sample
+def test_files_as_people_save_them(form, text):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"):
+        for newline in ("\n", "\r\n", "\r"):
+            for saved in (text.rstrip(), f"\n{text}\n\n"):
+                assert parse_key_file(saved.replace("\n", newline).encode(encoding), form).values == VALUES
+
+
+@each_sample
+def test_the_error_for_another_format_names_the_flag(form, text):
+    for other in {"dump", "tree", "env", "etcdctl", "consul"} - {form}:
+        with pytest.raises(FileError, match=f"pass --format={form}"):
+            parse_key_file(text.encode(), other)
+
+
+@pytest.mark.parametrize(("form", "text"), SAMPLES[-2:], ids=["etcdctl", "consul"])
+def test_a_truncated_export_is_refused(form, text):
+    for end in range(len(text.rstrip())):
+        with pytest.raises(FileError):
+            parse_key_file(text[:end].encode(), form)
+
+
+def test_values_of_an_env_file():
+    text = b'A=${HOME}\nB=\'C:\\new\'\nC=#fff\nD=a=b\nE="a\\tb # c"\nF="C:\\\\new"\n'
+    values = [b"${HOME}", rb"C:\new", b"#fff", b"a=b", b"a\tb # c", rb"C:\new"]
+    assert list(parse_key_file(text, "env").values.values()) == values
+
+
+@pytest.mark.parametrize(
+    ("form", "text", "error"),
+    [
+        ("tree", "# note\n", "line 1: the file is empty"),
+        ("tree", "a:\n  b:\n  - secret\n", "line 3: lists"),
+        ("tree", '{"a": {\n"b": ["secret"]}}', "line 2: lists"),
+        ("tree", "a/b: secret\na:\n  b: secret\n", 'line 3: duplicate key "a/b"'),
+        ("tree", "a: {b: 1}\na: {c: 2}\n", 'line 2: duplicate key "a"'),
+        ("tree", "a: 1\n---\nb: 2\n", "line 3: a second document"),
+        ("tree", "a: 1\n// old: secret\n", "line 2: a comment must"),
+        ("tree", '{ /* note */ "a": 1}', "line 1: a comment must"),
+        ("tree", "a:\n\u00a0\u00a0b: 1\n", "line 2: .*invisible"),
+        ("tree", "{\u201ca\u201d: 1}", "line 1: .*curved quotes"),
+        ("tree", "{a: " * 100_000, "line 1: .*nested too deeply"),
+        ("tree", '{"a": ' * 100_000, "line 1: .*nested too deeply"),
+        ("env", "# note\n", "line 1: the file is empty"),
+        ("env", "A=1\n\n\nsecret\n", "line 4: expected NAME=value"),
+        ("env", "A=1\nB: secret\n", "line 2: expected NAME=value"),
+        ("env", "A=1\nB # a=secret\n", "line 2: expected NAME=value"),
+        ("env", "A=1\nA=secret\n", 'line 2: duplicate key "A"'),
+        ("env", 'A="1\n2"\nB="secret\nC="3"\n', "line 3: the quotes are not closed"),
+        *(("env", f"{name}=secret", "line 1: expected a name") for name in ("", ";A", "//A", "set A", '"A"')),
+        ("env", "A= #secret\n", "line 1: the value is read as a comment"),
+        ("env", "A=\u201csecret\u201d\n", "line 1: .*curved quote"),
+        ("env", 'A="C:\\secret\\new"\n', "line 1: .*use single quotes"),
+        ("env", "A=1\nB\0=\0", "line 2: the character U.0000"),
+        ("env", 'A=1\nB="' + "x" * env.QUOTED_LETTERS_MAX + '"', "line 2: the quotes do not end within"),
+        ("etcdctl", "/key\nsecret\n", "line 1: .*etcdctl get -w json"),
+        ("etcdctl", ETCDCTL.replace('"count":4', '"more":true'), "line 1: .*without --limit"),
+        ("etcdctl", ETCDCTL.replace('"count":4', '"count":5'), "line 1: the list is incomplete"),
+        ("etcdctl", '{"header":{},"count":3}', "line 1: .*--count-only"),
+        ("etcdctl", '{"header":{}}', "the export has no keys"),
+        ("etcdctl", '{"kvs":[{"key":"YQ=="}],"count":1}', "no key .*--keys-only"),
+        ("etcdctl", ETCDCTL * 2, "line 2: text follows"),
+        ("etcdctl", ETCDCTL.replace("value", "Value", 1), 'line 1: unknown field "Value"'),
+        ("etcdctl", ETCDCTL.replace("bG9jaw==", "bW90ZA=="), 'line 1: duplicate key "motd"'),
+        ("etcdctl", '{"header":' + '{"revision":' * 100_000, "line 1: .*nested"),
+        ("consul", "[]", "the export has no keys"),
+        ("consul", '[{"key": "a/", "value": null}]', "no key in the export has a value"),
+        ("consul", '[{"key": "a"}]', "line 1: the field value is missing"),
+        ("consul", '[{"key": "", "value": "YQ=="}]', "line 1: the field key is missing"),
+        ("consul", CONSUL.replace("MDEw", "secret!"), "line 5: invalid base64"),
+        ("consul", CONSUL.replace('"MDEw"', "5432"), "line 5: .*must be a string"),
+        ("consul", "// note\n" + CONSUL, "line 1: .*no comments"),
+        ("consul", "[" * 100_000, "line 1: expected an object"),
+    ],
+    ids=lambda text: ascii(text[-24:]),
+)
+def test_errors_name_the_cause_and_no_value(form, text, error):
+    with pytest.raises(FileError, match=f"^{error}") as raised:
+        parse_key_file(text.encode(), form)
+    assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize("form", key_file.FORMATS)
+def test_the_size_limit(form, tmp_path):
+    with (tmp_path / "large").open("wb") as file:
+        file.truncate(FILE_BYTES_MAX + 1)
+    with pytest.raises(CommandError, match=r"too large: .* 256 MiB"):
+        read_key_file(str(tmp_path) if form == "dir" else file.name, form)
+
+
+def test_the_size_limit_counts_repeated_names_and_linked_files(tmp_path, monkeypatch):
+    for module in (tree, folder):
+        monkeypatch.setattr(module, "FILE_BYTES_MAX", 1000)
+    with pytest.raises(FileError, match="too large"):
+        parse_key_file(b"x" * 400 + b": {a: 1, b: 2, c: 3}", "tree")
+    (tmp_path / "a").write_bytes(bytes(600))
+    (tmp_path / "b").symlink_to("a")
+    with pytest.raises(CommandError, match="too large"):
+        read_key_file(str(tmp_path), "dir")
+
+
+@pytest.mark.parametrize("form", ["dump", "dir"])
+def test_a_small_file_needs_little_memory(form, tmp_path):
+    (tmp_path / "small").write_text("keys: {a: b}")
+    tracemalloc.start()
+    try:
+        read_key_file(str(tmp_path if form == "dir" else tmp_path / "small"), form)
+        assert tracemalloc.get_traced_memory()[1] < FILE_BYTES_MAX // 4
+    finally:
+        tracemalloc.stop()
+
+
+def publish(volume, version, files):
+    """Write a version of a ConfigMap in the layout of the kubelet's AtomicWriter."""
+    for name, content in files.items():
+        (volume / version / name).parent.mkdir(parents=True, exist_ok=True)
+        (volume / version / name).write_bytes(content)
+    (volume / "..data_tmp").symlink_to(version)
+    (volume / "..data_tmp").replace(volume / "..data")
+    for name in os.listdir(volume / version):
+        if not (volume / name).is_symlink():
+            (volume / name).symlink_to(f"..data/{name}")
+
+
+def test_a_mounted_config_map(tmp_path):
+    publish(tmp_path / "volume", "..1", {"a": b"\xff\xfe\r\n", "db/port": b"", "db/.old": b"1"})
+    (tmp_path / "link").symlink_to("volume")
+    file = read_key_file(str(tmp_path / "link"), "dir")
+    assert file.values == {b"a": b"\xff\xfe\r\n", b"db/port": b""}
+    assert file.skipped == {b"..1", b"..data", b"db/.old"}
+
+
+def test_two_versions_of_a_config_map_are_not_mixed(tmp_path, monkeypatch):
+    def read(_limit, file):
+        publish(tmp_path, "..2", {"host": b"2", "password": b"2"})
+        return file.read()
+
+    publish(tmp_path, "..1", {"host": b"1", "password": b"1"})
+    monkeypatch.setattr(SizeLimit, "read", read)
+    with pytest.raises(CommandError, match="updated while it was being read"):
+        read_key_file(str(tmp_path), "dir")
+
+
+def doubling_links(path):
+    for level in range(40):
+        (path / str(level)).mkdir(parents=True)
+        for name in "ab" if level else "":
+            (path / str(level - 1) / name).symlink_to(f"../{level}")
+
+
+@pytest.mark.parametrize(
+    ("create", "error"),
+    [
+        (lambda path: path.symlink_to("../keys2"), '"x" is a link that leaves the folder'),
+        (lambda path: path.symlink_to(".."), "leaves the folder"),
+        (lambda path: path.symlink_to("."), "a folder that contains it"),
+        (lambda path: path.symlink_to("x"), "broken link"),
+        (lambda path: path.symlink_to("missing"), "broken link"),
+        (lambda path: os.mkfifo(path), "neither a regular file"),
+        (lambda path: path.mkdir(), "has no files"),
+        (lambda path: path.joinpath(*"x" * LEVELS_MAX).mkdir(parents=True), "nested too deeply"),
+        (doubling_links, "more than 100 names"),
+    ],
+)
+def test_refused_folders(create, error, tmp_path):
+    (tmp_path / "keys").mkdir()
+    (tmp_path / "keys2").touch()
+    create(tmp_path / "keys" / "x")
+    with pytest.raises(CommandError, match=error):
+        read_key_file(str(tmp_path / "keys"), "dir")
+
+
+def target_of(path, flags):
+    invocation = parse(ROOT, ["apply", str(path), *flags.split()])
+    return read_target(invocation.arguments, invocation.options)
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        ("", "pass --format=dir"),
+        ("--format=yaml", "must be one of"),
+        *((f"--format={form}", "needs a prefix") for form in ("tree", "env", "dir")),
+        *((f"--format={form} --prune", "needs --dest-prefix") for form in ("etcdctl", "consul")),
+    ],
+)
+def test_refused_flags(flags, error, tmp_path):
+    with pytest.raises(CommandError, match=error):
+        target_of(tmp_path, flags)
+
+
+@pytest.mark.parametrize(
+    ("text", "flags", "warning"),
+    [
+        ("keys: {a: b}", "--prune --dest-prefix=/app/", ""),
+        ("keys: {a: b}", "--dest-prefix=/", ""),
+        ("keys: {/app/a: b}", "--dest-prefix=/copy", ""),
+        (CONSUL, "--format=consul", ""),
+        ("keys: {/app/a: b}", "--prune --dest-prefix=/copy", "also covers"),
+        ("keys: {a: b}", "--prune --dest-prefix=/", "deletes all other keys that begin with /;"),
+        ("keys: {a: b}", "--dest-prefix=/app//", "contains //"),
+        ("a=b", "--format=env --dest-prefix=", "the prefix is empty"),
+        ("a=b", "--format=env --dest-prefix=/app", "a becomes /appa"),
+        ("prefix: /app/\nkeys: {a: b, /app/c: d}", "", "/app/c becomes /app//app/c"),
+        ("prefix: app/\nkeys: {a: b, app/c: d}", "--dest-prefix=new/", "app/c becomes new/app/c"),
+        ("app: {a: b}", "--format=tree --dest-prefix=/app/", "app/a becomes /app/app/a"),
+        ("prefix: /app/\nkeys: {a: b}", "--format=tree --dest-prefix=/app/", "looks like a dump"),
+        (CONSUL.replace(": 0", ": 42", 1), "--format=consul", "those of 1 key are not stored"),
+    ],
+    ids=lambda text: ascii(text[-24:]),
+)
+def test_warnings(text, flags, warning, tmp_path, capsys):
+    (tmp_path / "file").write_text(text)
+    target_of(tmp_path / "file", flags)
+    errors = capsys.readouterr().err
+    assert warning in errors if warning else not errors
