@@ -15,6 +15,6 @@ usage, doctor           etcdpy's reports; `usage_text` and `doctor_text` format 
 backup, rollback/       etcdpy's `backup now` and `rollback`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
 changes/                previews and writes the changes of `rollback` and `apply`
-history/                etcdpy's `history`
+history/, edit/         etcdpy's `history` and `edit`
 deprecated              commands that have moved to `etcdpyutl`
 """

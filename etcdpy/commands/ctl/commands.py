@@ -314,6 +314,15 @@ DUMP: Final = _command(
     title=KEYS,
     is_addition=True,
 )
+EDIT: Final = _command(
+    "edit <key>",
+    "Changes the value of a key in an editor",
+    "edit.command.edit",
+    long=help_texts.EDIT,
+    example=help_texts.EDIT_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
 APPLY: Final = _command(
     "apply <file>",
     "Writes the keys of a file or folder that differ from the cluster's",
@@ -375,6 +384,7 @@ ROOT: Final = Command(
         LS,
         DUMP,
         APPLY,
+        EDIT,
         ALARM,
         _command(
             "defrag",

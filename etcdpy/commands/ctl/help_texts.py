@@ -157,6 +157,14 @@ APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
   # Copy a prefix
   {NAME} dump /staging/ | {NAME} apply - --dest-prefix=/production/ --yes"""
 
+EDIT: Final = """Opens the value of a key in $VISUAL or $EDITOR, and writes it when the editor exits.
+
+The key keeps its lease, and a value without a final line feed gets none. If another client has changed the
+key meanwhile, nothing is written, and the error names the file with your text."""
+
+EDIT_EXAMPLES: Final = f"""  # Use an editor that has its own window
+  VISUAL="code --wait" {NAME} edit /app/config.json"""
+
 CHECK_DATASCALE: Final = """Writes keys and prints how much memory the server needs for them.
 
 Memory use is measured at the first endpoint."""
