@@ -59,6 +59,11 @@ def test_a_truncated_export_is_refused(form, text):
             parse_key_file(text[:end].encode(), form)
 
 
+def test_numbers_of_a_rewritten_export():
+    text = b'{"kvs": [{"key": "YQ==", "value": "Yg==", "lease": 0.0}], "more": false, "count": "1"}'
+    assert parse_key_file(text, "etcdctl").values == {b"a": b"b"}
+
+
 def test_values_of_an_env_file():
     text = b'A=${HOME}\nB=\'C:\\new\'\nC=#fff\nD=a=b\nE="a\\tb # c"\nF="C:\\\\new"\n'
     values = [b"${HOME}", rb"C:\new", b"#fff", b"a=b", b"a\tb # c", rb"C:\new"]
@@ -78,6 +83,8 @@ def test_values_of_an_env_file():
         ("tree", '{ /* note */ "a": 1}', "line 1: a comment must"),
         ("tree", "a:\n\u00a0\u00a0b: 1\n", "line 2: .*invisible"),
         ("tree", "{\u201ca\u201d: 1}", "line 1: .*curved quotes"),
+        ("tree", "a:\n  b:\u00a0secret\n  c: 1\n", "line 2: .*invisible"),
+        ("tree", "a:\n  b:secret\n", "line 2: .*a space after the colon"),
         ("tree", "{a: " * 100_000, "line 1: .*nested too deeply"),
         ("tree", '{"a": ' * 100_000, "line 1: .*nested too deeply"),
         ("env", "# note\n", "line 1: the file is empty"),

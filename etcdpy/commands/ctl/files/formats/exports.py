@@ -40,7 +40,7 @@ def parse_etcdctl(text: str, show_line: Callable[[int], None]) -> KeyFile:
             for pair in _pairs(tokens, start, _ETCD_FIELDS):
                 name, line = base64_bytes(pair["key"]), pair["key"].line
                 file.add(line, name, base64_bytes(pair["value"]) if "value" in pair else b"")
-                if _is_set(pair, "lease"):
+                if _number(pair, "lease"):
                     file.skipped.add(name)
                 show_line(line)
         else:
@@ -62,7 +62,7 @@ def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
         if "value" not in pair:
             raise FileError(line, "the field value is missing")
         file.add(line, token_bytes(pair["key"]), base64_bytes(pair["value"]))
-        flagged += _is_set(pair, "flags")
+        flagged += _number(pair, "flags") != 0
         show_line(line)
     next(tokens, None)  # raises an error for whatever follows the list
     _check_has_value(file, "")
@@ -80,9 +80,9 @@ def _export_tokens(text: str, opening: str, command: str) -> Iterator[Token]:
 
 
 def _check_complete(totals: dict[str, Token], found: int) -> None:
-    if _is_set(totals, "more"):
+    if "more" in totals and totals["more"].text != "false":
         raise FileError(totals["more"].line, "the list is incomplete; export it without --limit")
-    if "count" in totals and totals["count"].text != str(found):
+    if "count" in totals and _number(totals, "count") != found:
         raise FileError(
             totals["count"].line,
             f"the list is incomplete or edited: it has {count_text(found, 'key')}, and count differs; "
@@ -135,5 +135,9 @@ def _scalar(field: str, token: Token) -> Token:
     return token
 
 
-def _is_set(record: dict[str, Token], field: str) -> bool:
-    return field in record and record[field].text not in ("", "0", "false")
+def _number(record: dict[str, Token], field: str) -> float:
+    """Return a numeric field, or 0 if it is left out. Tools that rewrite JSON may turn 3 into 3.0 or "3"."""
+    try:
+        return float(record[field].text or 0) if field in record else 0
+    except ValueError:
+        raise FileError(record[field].line, f"the field {field} must be a number") from None

@@ -9,9 +9,9 @@ _HEAD_LETTERS: Final = 1 << 16
 _PREAMBLE_LINE: Final = re.compile(r"(?m)^[ \t]*(#|---|%YAML).*")
 # The name, the start and the description of each format. The first match wins.
 _SIGNS: Final = (
-    ("etcdctl", r'\{\s*("header"\s*:\s*\{\s*"cluster_id"|(?s:.*)"kvs"\s*:\s*\[)', "the output of etcdctl"),
+    ("etcdctl", r'\{\s*+("header"\s*:\s*\{\s*"cluster_id"|(?s:.*)"kvs"\s*:\s*\[)', "the output of etcdctl"),
     ("consul", r'\[\s*(\]|\{\s*"(key|flags|value)")', "an export of Consul"),
-    ("dump", r'[{\s"]*(prefix"?\s*:.*\s*"?)?(base64_)?keys"?\s*:', "a dump"),
+    ("dump", r'[{\s"]*(prefix"?\s*:.*(\n\s*+)?"?)?(base64_)?keys"?\s*:', "a dump"),
     ("env", r"(export\s+)?[\w./-]+[ \t]*=", "a .env file"),
     ("tree", r"\{|.*:(\s|$)", "nested YAML or JSON"),
 )

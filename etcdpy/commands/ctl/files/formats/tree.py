@@ -27,6 +27,8 @@ _MISREAD_NAMES: Final = (
     (re.compile("[\u2018\u201c\u201e]"), "the name has curved quotes; use straight ones"),
     (re.compile(r"<<\Z"), "merging with << is not supported"),
 )
+# YAML reads an indented `port:5432` or `port = 5432` as the value of the name above it.
+_ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
 
 
 def parse_tree(text: str, show_line: Callable[[int], None]) -> KeyFile:
@@ -55,7 +57,7 @@ def _leaves(
     """Yield the line, the joined name and the value of each key in the open map."""
     seen: set[str] = set()
     for token, start in map_entries(tokens):
-        _check_name(token)
+        _check_entry(token, start)
         name, value = folder + token_bytes(token), token_bytes(start)
         limit.add(len(name) + len(value))  # a long name of a map is repeated in each of its keys
         if token.text in seen:  # other programs would drop the first of two maps
@@ -69,7 +71,9 @@ def _leaves(
             yield from _leaves(tokens, name + b"/", level + 1, limit)
 
 
-def _check_name(token: Token) -> None:
+def _check_entry(token: Token, value: Token) -> None:
+    if value.is_unquoted and value.line > token.line and _ENTRY_AS_VALUE.match(value.text):
+        raise FileError(value.line, f"{syntax_hint(value.text)}. If this line is a value, put it in quotes")
     for start, problem in _MISREAD_NAMES:
         if token.is_unquoted and start.match(token.text):
             raise FileError(token.line, f"{problem}. If this is the name, put it in quotes")
