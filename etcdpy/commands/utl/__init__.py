@@ -4,6 +4,7 @@ main, commands      the entry point; the command tree with all flags, which is t
 snapshot            `snapshot status` and `snapshot restore`; `live_keys` counts keys for the status
 import_export       `import` and `export`, which convert a member from etcd to etcdpy and back
 backup/             `backup list`, `verify`, `restore` and `export`
+recover/            `recover`, which chooses between salvage and the two restores
 salvage/            `salvage`, which builds a new member from a damaged data directory
 defrag, hashkv, migrate, link, verify   the commands of the same names
 backup_file         opens a snapshot or a database copy, with `unpacking` and `file_kind`

@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.utl.database import Contents, map_bbolt, read_contents
+from etcdpy.commands.utl.database import Contents, is_lmdb, map_bbolt, read_contents
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
 from etcdpy.commands.utl.output import log_warning
 from etcdpy.commands.utl.unflushed import warn_if_behind_log
@@ -47,6 +47,8 @@ def open_backup(
     if path.is_dir():
         inner = path / "member" / "snap" / "db"
         hint = f": {path} is a data directory, whose database is {inner}" if inner.exists() else ""
+        if hint and is_lmdb(inner):
+            hint += ". `etcdpyutl recover` takes the directory, and also keeps the writes in its log"
         raise CommandError(f"invalid database{hint}")
     with open_unpacked(path, directory) as (file, name):
         is_ours = has_lmdb_magic(os.pread(file.fileno(), HEAD_BYTES, 0))

@@ -6,6 +6,7 @@ Also contains the commands that read no files: `version` and `completion`.
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
@@ -48,6 +49,13 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
     from etcdpy.commands.utl.salvage import command
 
     command.salvage(arguments, options)
+
+
+def recover(arguments: Sequence[str], options: Options) -> None:
+    """Run `recover`, which is imported lazily like `salvage`."""
+    from etcdpy.commands.utl.recover import command
+
+    command.recover(arguments, options)
 
 
 WRITE_OUT = Flag(
@@ -141,6 +149,30 @@ MOMENT_FLAGS = (
     Flag("time", "", "Stop at this time (2026-01-31T14:05:00Z) or age (10m)"),
     Flag("index", 0, "Stop after this Raft entry; leases and users can change between two revisions"),
 )
+RETRY_TIMEOUT = Flag(
+    "retry-timeout", Seconds(120), "How long to retry each request while the store is unavailable"
+)
+RECOVER_FLAGS = (
+    replace(DATA_DIR, required=False),
+    WAL_DIR,
+    Flag("dry-run", False, "Show what each source has and which would be chosen, and build nothing"),
+    Flag("choose", "", "Build from this one of the sources, even if others have writes that it lacks"),
+    Flag("name", "", "Name of the new member (default: that of the first data directory)"),
+    Flag("initial-advertise-peer-urls", "", "Peer URLs of the new member (default: those that it had)"),
+    Flag("initial-cluster", "", "The new member as NAME=PEER-URL, in place of the two flags for them"),
+    Flag("initial-cluster-token", "etcd-cluster", "Start of the new cluster token; the rest is random"),
+    Flag("from-wal-dir", (), "WAL directory of a source, as SOURCE=WAL-DIR (repeatable)"),
+    Flag(
+        "bump-revision",
+        1_000_000_000,
+        "How much to add to the highest revision of all sources",
+        unsigned=True,
+    ),
+    *(flag for flag in SALVAGE_FLAGS if flag.name in ("allow-missing-log", "root-password-file")),
+    *(flag for flag in RESTORE_FLAGS if flag.name == "skip-hash-check"),
+    *MOMENT_FLAGS,
+    RETRY_TIMEOUT,
+)
 
 
 def _backup_command(
@@ -152,9 +184,7 @@ def _backup_command(
 
         run_command(name, words, options)
 
-    retry = Flag(
-        "retry-timeout", Seconds(retry_s), "How long to retry each request while the store is unavailable"
-    )
+    retry = replace(RETRY_TIMEOUT, default=Seconds(retry_s))
     return define_command(f"{NAME} backup {name} {arguments}", short, run, (*flags, retry))
 
 
@@ -274,6 +304,16 @@ ROOT = Command(
                     "Ignore migration failure and forcefully override storage version. Not recommended.",
                 ),
             ),
+        ),
+        define_command(
+            f"{NAME} recover <source>... --data-dir {{output dir}}",
+            "Builds a new single-member cluster from the best of several data directories and backups",
+            recover,
+            RECOVER_FLAGS,
+            long="Builds a new single-member cluster from the source that has the writes of all others.\n"
+            "A source is a stopped member's data directory, a snapshot, or the URL of an archive.\n"
+            "If no source is provably the best, it builds nothing, and prints the command for each choice.",
+            example=f"  {NAME} recover m1.etcd m2.etcd s3://backups/etcd --data-dir=recovered.etcd",
         ),
         define_command(
             f"{NAME} salvage <data dir> --data-dir {{output dir}}",

@@ -199,8 +199,9 @@ def write_database(
         backend.sync()
     except BackendCorrupt as error:
         raise CorruptStore(
-            f"{error}. Use a snapshot or another member's database. If this is the last copy, "
-            "`etcdpyutl salvage DATA-DIR --data-dir=NEW` keeps what is intact"
+            f"{error}. If another member is healthy, start this one empty with --join. Otherwise give all "
+            "data directories and backups to `etcdpyutl recover SOURCE... --data-dir=NEW`, which chooses "
+            "among them, and salvages the last copy"
         ) from error
     except BackendError as error:
         # LMDB reports a short write on a full disk as a generic I/O error.

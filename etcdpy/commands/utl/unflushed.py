@@ -15,7 +15,10 @@ from etcdpy.storage import wal
 if TYPE_CHECKING:
     from pathlib import Path
 
-UNFLUSHED = "this database lacks writes that its log has; to keep them, start a member on the data directory"
+UNFLUSHED = (
+    "this database lacks writes that its log has; to keep them, start a member on the data directory, "
+    "or give that directory to `etcdpyutl recover`"
+)
 
 
 def warn_if_behind_log(path: Path, consistent_index: int) -> None:

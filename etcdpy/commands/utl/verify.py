@@ -81,18 +81,18 @@ def verify(arguments: Sequence[str], options: Options) -> None:
     require_exists(Path(arguments[0]))
     if not layout.snap_dir.is_dir():
         raise CommandError(f"{layout.data_dir} is not a data directory: it has no member/snap")
-    if _is_bbolt(layout.backend):
+    if is_bbolt(layout.backend):
         raise CommandError(f"{layout.data_dir} is a data directory of etcd, whose database has no checksums")
     report = Report()
     with lock_for_reading(layout, options.seconds("timeout")):
-        _check_database(layout.backend, report)
+        check_database(layout.backend, report)
         _check_log(layout, report)
     sys.stdout.write(_as_json(report) if write_out == "json" else _as_text(report))
     if report.findings:
         raise CommandError(f"{layout.data_dir} is damaged. {WAY_OUT}")
 
 
-def _is_bbolt(path: Path) -> bool:
+def is_bbolt(path: Path) -> bool:
     try:
         with path.open("rb") as file:  # not mapped, because an unreadable block would cause a bus error
             return bolt.is_database(file.read(HEAD_BYTES))
@@ -102,7 +102,8 @@ def _is_bbolt(path: Path) -> bool:
         raise
 
 
-def _check_database(path: Path, report: Report) -> None:
+def check_database(path: Path, report: Report) -> None:
+    """Check the pages and the keys of a database, and add the findings to `report`."""
     if not path.exists():
         report.add(f"{path} is missing")
         return

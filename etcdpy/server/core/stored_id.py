@@ -75,16 +75,12 @@ class StoredId:
 
     def _read(self) -> tuple[int, int]:
         try:
-            content = self._files.read(self._path)
-            value, index, _ = (int(field, 16) for field in content.split())
-            if content != encode_id(value, index):
-                raise ValueError("wrong checksum")
+            return decode_id(self._files.read(self._path))
         except FileNotFoundError:
             return 0, 0
         except (OSError, ValueError) as error:
             self._log.warn(f"ignored an unreadable {self._name}", path=str(self._path), error=error)
             return 0, 0
-        return value, index
 
     def _write(self, value: int, required_index: int = 0) -> bool:
         """Store an ID and return whether that succeeded. A full disk must not stop entries being applied."""
@@ -100,3 +96,11 @@ def encode_id(value: int, required_index: int = 0) -> bytes:
     """Return the content of an ID's file."""
     fields = b"%x %x" % (value, required_index)
     return b"%b %08x\n" % (fields, zlib.crc32(fields))
+
+
+def decode_id(content: bytes) -> tuple[int, int]:
+    """Return the ID and the required snapshot index in an ID's file. Raises ValueError."""
+    value, index, _ = (int(field, 16) for field in content.split())
+    if content != encode_id(value, index):
+        raise ValueError("wrong checksum")
+    return value, index

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
     from etcdpy.operations.backup.moments import Moment
     from etcdpy.operations.backup.replay import Replay
+    from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.bootstrap import Cluster
 
 
@@ -72,9 +73,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
             own = [one for one in catalog.timelines if one.timeline.cluster_id == cluster.id]
             _check_above(catalog, replay.revision, revision, set(catalog.timelines).difference(own))
             outcome = describe_replay(catalog, replay, [_repetition_warning(one) for one in own])
-            with contents_of(replay) as contents:
-                v2_rows = replay.state.backend.items(Bucket.V2)
-                write_member(contents, staging, cluster, bump_to(replay, revision), v2_rows, _notes(replay))
+            write_replay(replay, staging, cluster, revision)
             bump = revision - replay.revision
             commands = (
                 {} if is_alone else _commands(url, options, timeline, replay.revision, replay.index, bump)
@@ -94,6 +93,13 @@ def restore(arguments: Sequence[str], options: Options) -> None:
     if others := [f"  {command}" for name, command in commands.items() if name != cluster.local.name]:
         lines += ["The commands for the other members:", *others]
     write_result(options, fields, lines)
+
+
+def write_replay(replay: Replay, staging: Layout, cluster: Cluster, revision: int) -> None:
+    """Write a replayed state as a member that begins at `revision`."""
+    with contents_of(replay) as contents:
+        v2_rows = replay.state.backend.items(Bucket.V2)
+        write_member(contents, staging, cluster, bump_to(replay, revision), v2_rows, _notes(replay))
 
 
 def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:

@@ -8,7 +8,7 @@ import sys
 import tempfile
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
@@ -26,7 +26,7 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.salvage.rebuild import Rebuilt
@@ -42,21 +42,16 @@ REPORT_MEMORY_BYTES = 1 << 20
 
 def salvage(arguments: Sequence[str], options: Options) -> None:
     """Create a new single-member cluster from a damaged data directory, and print what is lost."""
-    write = _WRITERS.get(options.text("write-out"))
-    if write is None:
+    if options.text("write-out") not in _WRITERS:
         raise CommandError("salvage supports the output formats simple and json", EXIT_BAD_FEATURE)
     if len(arguments) != 1 or not arguments[0]:
         raise CommandError("salvage requires exactly one argument, the data directory", EXIT_BAD_ARGUMENTS)
     source = resolve_layout(arguments[0], options.text("from-wal-dir"))
     cluster, target = read_member_flags(options)
     _check_flags(options, cluster)
-    _check_directories(source, target, has_wal_flag=bool(options.text("from-wal-dir")))
-    if not wal.exists(source.wal_dir) and not options.is_set("allow-missing-log"):
-        raise CommandError(
-            f"{source.wal_dir} holds no log, so writes would be lost. If the member has a --wal-dir, pass "
-            "it as --from-wal-dir. If the log is lost, pass --allow-missing-log"
-        )
-    root_hash = _read_root_password(options.text("root-password-file"))
+    check_source(source, options, has_wal_flag=bool(options.text("from-wal-dir")))
+    check_apart(target, (source.data_dir, source.snap_dir, source.wal_dir), "salvage")
+    bump = options.number("bump-revision")
     # The report is printed only when the directory is complete, and the scratch database is gone by then.
     with (
         tempfile.SpooledTemporaryFile(
@@ -64,27 +59,44 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
         ) as output,
         lock_for_reading(source, options.seconds("timeout")),
     ):
-        with (
-            create_data_directory(target) as staging,
-            _scratch_database(staging.data_dir / "scratch.db") as scratch,
-            rebuilt(source, scratch, staging.data_dir, root_hash) as salvaged,
-        ):
-            if salvaged.has_lost_bump and "bump-revision" not in options.given:
-                raise CommandError(
-                    "the last revision is unknown, and an earlier restore or salvage may have raised it far "
-                    f"above {salvaged.highest_revision}, the highest one found. Pass a --bump-revision above "
-                    "every revision that clients have seen, or watchers will miss events. By default, each "
-                    f"salvage adds {options.number('bump-revision')}"
-                )
-            # The changes of listed keys have taken revisions, which can be more than a small bump.
-            revision = max(
-                salvaged.highest_revision + options.number("bump-revision"), salvaged.state.store.revision + 1
-            )
-            _write_member(salvaged, staging, cluster, revision)
-            keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
-            write(output, salvaged.report, Result(target.data_dir, keys, revision))
+        with create_data_directory(target) as staging:
+            write_salvaged(source, staging, cluster, options, lambda highest: highest + bump, output)
             output.seek(0)
         shutil.copyfileobj(output, sys.stdout)
+
+
+def write_salvaged(
+    source: Layout,
+    staging: Layout,
+    cluster: Cluster,
+    options: Options,
+    new_revision: Callable[[int], int],
+    output: IO[str],
+) -> int:
+    """Write the new member and the report, and return the member's first revision.
+
+    Args:
+        new_revision: receives the highest revision that was found, and returns the one to begin at.
+    """
+    root_hash = _read_root_password(options.text("root-password-file"))
+    with (
+        _scratch_database(staging.data_dir / "scratch.db") as scratch,
+        rebuilt(source, scratch, staging.data_dir, root_hash) as salvaged,
+    ):
+        if salvaged.has_lost_bump and "bump-revision" not in options.given:
+            raise CommandError(
+                "the last revision is unknown, and an earlier restore or salvage may have raised it far "
+                f"above {salvaged.highest_revision}, the highest one found. Pass a --bump-revision above "
+                "every revision that clients have seen, or watchers will miss events. By default, each "
+                f"salvage adds {options.number('bump-revision')}"
+            )
+        # The changes of listed keys have taken revisions, which can be more than a small bump.
+        revision = max(new_revision(salvaged.highest_revision), salvaged.state.store.revision + 1)
+        _write_member(salvaged, staging, cluster, revision)
+        keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
+        write = _WRITERS[options.text("write-out")]
+        write(output, salvaged.report, Result(Path(options.text("data-dir")), keys, revision))
+    return revision
 
 
 def _check_flags(options: Options, cluster: Cluster) -> None:
@@ -95,22 +107,36 @@ def _check_flags(options: Options, cluster: Cluster) -> None:
             "--initial-cluster must have one member: salvage it, and then let the others join",
             EXIT_BAD_ARGUMENTS,
         )
+    check_bump(options)
+
+
+def check_bump(options: Options) -> None:
     if not 0 < options.number("bump-revision") <= REVISION_MAX // 4:
         raise CommandError(f"--bump-revision must be between 1 and {REVISION_MAX // 4}", EXIT_BAD_ARGUMENTS)
 
 
-def _check_directories(source: Layout, target: Layout, *, has_wal_flag: bool) -> None:
+def check_source(source: Layout, options: Options, *, has_wal_flag: bool) -> None:
+    """Raise CommandError unless this is a data directory whose log is present or may be missing."""
     require_exists(source.data_dir)
     if has_wal_flag and not wal.exists(source.wal_dir):
         raise CommandError(f"--from-wal-dir: {source.wal_dir} holds no log")
     if not source.snap_dir.is_dir() and not source.wal_dir.is_dir():
         raise CommandError(f"{source.data_dir} is not a data directory: it has no member/snap and no log")
+    if not wal.exists(source.wal_dir) and not options.is_set("allow-missing-log"):
+        raise CommandError(
+            f"{source.wal_dir} holds no log, so writes would be lost. If the member has a --wal-dir, pass "
+            "it as --from-wal-dir. If the log is lost, pass --allow-missing-log"
+        )
+
+
+def check_apart(target: Layout, sources: Sequence[Path], command: str) -> None:
+    """Raise CommandError if a new directory is inside a source's, or contains it."""
     for new in (target.data_dir, target.wal_dir):
-        for old in (source.data_dir, source.snap_dir, source.wal_dir):
+        for old in sources:
             if new.resolve().is_relative_to(old.resolve()):
-                raise CommandError(f"{new} is inside {old}, which salvage leaves unchanged")
+                raise CommandError(f"{new} is inside {old}, which {command} leaves unchanged")
             if old.resolve().is_relative_to(new.resolve()):
-                raise CommandError(f"{new} contains {old}, which salvage leaves unchanged")
+                raise CommandError(f"{new} contains {old}, which {command} leaves unchanged")
 
 
 def _read_root_password(file: str) -> bytes | None:

@@ -29,9 +29,10 @@ from etcdpy.commands.utl.salvage.tables import Tables
 from etcdpy.commands.utl.salvage.unnamed import restore_unnamed
 from etcdpy.commands.utl.salvage.v2 import rebuild_v2
 from etcdpy.operations.backup.applying import offline_state
+from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.backup.bases import temporary_backend
 from etcdpy.server.core.origin import ORIGIN_NAME
-from etcdpy.server.report.backup_settings import SETTINGS_KEY
+from etcdpy.server.report.backup_settings import ORIGIN_KEY, PLACE_KEY, SETTINGS_KEY, Origin
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
 from etcdpy.state.mvcc.compaction import FINISHED, SCHEDULED
@@ -81,7 +82,7 @@ def rebuilt(
     with Progress("Reading the log", in_bytes=False):
         log = Log(scratch, source)
     with ExitStack() as stack:
-        pages, catalog = _open_database(source, log, stack)
+        pages, catalog = open_database(source, log, stack)
         with Progress("Reading the pages", pages.size_bytes) as progress:
             tables = Tables(scratch, pages, catalog, progress.advance)
         rebuilder = _Rebuilder(scratch, tables, log)
@@ -90,14 +91,22 @@ def rebuilt(
             state = rebuilder.rebuild(directory, stack, root_hash)
         rebuilder.report_sources(source)
         identity = rebuilder.small[Bucket.IDENTITY]
-        settings = [row for row in identity.rows.items() if row[0] == SETTINGS_KEY and identity.is_intact]
+        settings = _backup_notes(identity.rows) if identity.is_intact else []
         # The origin outlasts the segment that has the record of the restore.
         is_restored = bool(log.restored_index) or (source.wal_dir / ORIGIN_NAME).exists()
         has_lost_bump = is_restored and tables.is_mixed
         yield Rebuilt(state, rebuilder.report, rebuilder.highest_revision(), has_lost_bump, settings)
 
 
-def _open_database(source: Layout, log: Log, stack: ExitStack) -> tuple[Pages, Catalog]:
+def _backup_notes(rows: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
+    """Return the backup settings, and the old timeline. `--timeline=latest` refuses one without a parent."""
+    notes = {key: rows[key] for key in (ORIGIN_KEY, SETTINGS_KEY) if key in rows}
+    if place := Place.decode(rows.get(PLACE_KEY, b"")):
+        notes[ORIGIN_KEY] = Origin(place.timeline_id, place.archived_index).encode()
+    return list(notes.items())
+
+
+def open_database(source: Layout, log: Log, stack: ExitStack) -> tuple[Pages, Catalog]:
     """Open the database, or the received one that the next start would have installed."""
     path = source.backend if source.backend.exists() else os.devnull
     pages = Pages(stack.enter_context(open(path, "rb")).fileno())  # noqa: SIM115  # the stack closes it

@@ -32,6 +32,13 @@ class Place(NamedTuple):
     created_ns: int
     archived_index: int
 
+    @classmethod
+    def decode(cls, stored: bytes) -> Place | None:
+        if len(stored) != _PLACE.size:
+            return None
+        name, created_ns, index = _PLACE.unpack(stored)
+        return cls(name.decode(errors="replace"), created_ns, index)
+
     def is_in(self, timeline: Timeline) -> bool:
         """Return whether this place is in `timeline`. Compares creation times too: release 0.1 reuses ids."""
         return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
@@ -48,11 +55,7 @@ class Notes:
     def __init__(self, member: Member) -> None:
         self._member = member
         self._backend = backend = member.state.backend
-        stored = backend.get(Bucket.IDENTITY, PLACE_KEY) or b""
-        self.place: Place | None = None
-        if len(stored) == _PLACE.size:
-            name, created_ns, index = _PLACE.unpack(stored)
-            self.place = Place(name.decode(errors="replace"), created_ns, index)
+        self.place = Place.decode(backend.get(Bucket.IDENTITY, PLACE_KEY) or b"")
         rows = backend.items(Bucket.IDENTITY, _MARK_PREFIX, _MARKS_END)
         self.marks = [Mark(*_MARK.unpack(value)) for _, value in rows if len(value) == _MARK.size]
         self._saved_place, self._saved_marks = self.place, list(self.marks)

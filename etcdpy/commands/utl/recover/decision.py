@@ -1,0 +1,225 @@
+"""Chooses the source of a recovery. All functions are pure.
+
+A source *covers* another if it provably has every write of the other that may have been acknowledged. The
+choice must cover all other logs, directly or through a third one.
+
+A later term alone proves nothing. An entry that a leader has replaced on one member can still be committed by
+the next leader (figure 8 of the Raft paper). Only a committed entry supersedes another.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from itertools import permutations
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.utl.recover.facts import Kind
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
+
+
+class Code(StrEnum):
+    """Why a source is chosen, or why none is."""
+
+    ONLY_SOURCE = "only-source"
+    NEWEST = "newest"
+    REQUESTED = "requested"
+    FOREIGN = "foreign"
+    UNRELATED = "unrelated"
+    CONFLICT = "conflict"
+    NO_OVERLAP = "no-overlap"
+    DISAGREEMENT = "disagreement"
+    DAMAGED = "damaged"
+    OTHER_WRITES = "other-writes"
+    SNAPSHOT = "snapshot"
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """`chosen` is the name of a source, or None if the operator has to choose."""
+
+    code: Code
+    reason: str
+    chosen: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Pair:
+    """The comparison of two logs.
+
+    Attributes:
+        shared: they are equal up to this index; 0 if they have no entry in common.
+        difference: the first index at which they are known to differ, or 0.
+    """
+
+    own: Facts
+    other: Facts
+    is_related: bool
+    shared: int
+    difference: int
+
+
+def decide(sources: Sequence[Facts]) -> Decision:
+    """Choose among sources with distinct names. Of equally good directories, the first is chosen."""
+    for source in sources:
+        if source.has_disagreement:
+            reason = f"{source.name} has recorded that its data differs from another member's"
+            return Decision(Code.DISAGREEMENT, f"{reason}, so the logs do not show which data is right")
+    used = [one for one in sources if not one.is_unused or one.damage] or sources[:1]
+    if len(used) == 1:
+        reason = "it is the only source" if len(sources) == 1 else "no other source has data"
+        return Decision(Code.ONLY_SOURCE, reason, used[0].name)
+    logs = [one for one in used if one.kind is not Kind.SNAPSHOT]
+    if not logs:
+        return Decision(Code.SNAPSHOT, "snapshots have no log, so nothing shows that one continues another")
+    pairs = [_compare(own, other) for own, other in permutations(logs, 2)]
+    if refusal := next(filter(None, map(_contradiction, pairs)), None):
+        return refusal
+    beaten = {pair.own.name for pair in pairs if _is_beaten(pair)}
+    ranked = sorted(logs, key=lambda one: (one.name not in beaten, *_rank(one)), reverse=True)
+    complete = [one for one in ranked if one.name not in beaten and len(_covered(one, pairs)) == len(logs)]
+    if not complete:
+        return _explain(ranked[0], pairs)
+    return _confirm(next((one for one in complete if not one.damage), complete[0]), used)
+
+
+def _confirm(best: Facts, sources: Sequence[Facts]) -> Decision:
+    """Choose the source that covers all logs, unless another one may still have more data."""
+    if best.damage:
+        reason = (
+            f"{best.name} has the newest log but is damaged, so another source may have keys that it has lost"
+        )
+        return Decision(Code.DAMAGED, reason)
+    for other in sources:
+        if other.revision is not None and other.revision > best.revision_max:
+            return Decision(
+                Code.SNAPSHOT if other.kind is Kind.SNAPSHOT else Code.OTHER_WRITES,
+                f"{other.name} has a higher revision than {best.name}, which has the newest log. "
+                "It has later writes, or is from another cluster",
+            )
+    reason = "no other log has an acknowledged write that it lacks"
+    if any(one.kind is Kind.SNAPSHOT for one in sources):
+        reason += ", and no snapshot is known to have a higher revision"
+    return Decision(Code.NEWEST, reason, best.name)
+
+
+def _rank(source: Facts) -> tuple[int, int, bool]:
+    # A directory is verified before it is chosen. Damage in an archive may appear only during its restore.
+    return source.last_term, source.last_index, source.kind is Kind.DIRECTORY
+
+
+def _compare(own: Facts, other: Facts) -> _Pair:
+    is_related = bool(own.history_id) and own.history_id == other.history_id
+    # After `--force-new-cluster`, both sides use the same terms and indexes for different entries.
+    trusts_terms = not (_excludes(own, other) or _excludes(other, own))
+    shared = 0
+    for index in sorted(own.entries.keys() & other.entries.keys()):
+        first, second = own.entries[index], other.entries[index]
+        is_equal = _is_equal(first, second)
+        if is_equal is False:
+            return _Pair(own, other, is_related, shared, index)
+        is_related |= bool(is_equal) and (first.is_request or second.is_request)
+        if is_equal or trusts_terms:
+            shared = index
+    following = own.entries.get(other.last_index + 1)
+    if trusts_terms and following is not None and following.term == other.last_term:
+        shared = other.last_index  # one leader has written both entries
+    return _Pair(own, other, is_related, shared, 0)
+
+
+def _is_equal(first: Fingerprint, second: Fingerprint) -> bool | None:
+    """Return whether two entries with one index are equal, or None if only their terms are known to be."""
+    if first.term != second.term:
+        return False
+    if first.content and second.content:
+        return first.content == second.content
+    return first.anchor == second.anchor if first.anchor and second.anchor else None
+
+
+def _excludes(own: Facts, other: Facts) -> bool:
+    """Return whether both are directories, and the first does not list the member of the second."""
+    return own.kind is other.kind is Kind.DIRECTORY and other.member_id not in own.members
+
+
+def _contradiction(pair: _Pair) -> Decision | None:
+    """Return why two sources rule out every choice, if they do."""
+    own, other = pair.own, pair.other
+    names = f"{own.name} and {other.name}"
+    for label, first, second in (
+        ("cluster", own.cluster_id, other.cluster_id),
+        ("history", own.history_id, other.history_id),
+    ):
+        if first and second and first != second:
+            return Decision(
+                Code.FOREIGN,
+                f"{names} are from different clusters, or from before and after a restore: their {label} ids "
+                f"are {first:x} and {second:x}. Leave out the source that does not belong here",
+            )
+    if own.is_end_unknown:
+        return Decision(Code.DAMAGED, f"{own.name} is too damaged to tell which writes it has")
+    if 0 < pair.difference <= min(own.committed, other.committed):
+        cause = (
+            "--force-new-cluster causes that" if pair.is_related else "They may be from different clusters"
+        )
+        reason = f"{names} have different committed entries at index {pair.difference}. {cause}"
+        return Decision(Code.CONFLICT, reason)
+    return None
+
+
+def _is_beaten(pair: _Pair) -> bool:
+    """Return whether the logs differ, and Raft would keep the other one."""
+    own, other = pair.own, pair.other
+    if pair.difference <= own.committed:
+        return False
+    return pair.difference <= other.committed or _rank(own) < _rank(other)
+
+
+def _covered(source: Facts, pairs: Sequence[_Pair]) -> set[str]:
+    """Return the names of a source and of all that it covers."""
+    links = [(pair.own.name, pair.other.name) for pair in pairs if _covers(pair)]
+    names = {source.name}
+    while more := {other for own, other in links if own in names} - names:
+        names |= more
+    return names
+
+
+def _covers(pair: _Pair) -> bool:
+    if not (pair.is_related and pair.shared):
+        return False
+    return not pair.other.writes_after(pair.shared) or _supersedes(pair)
+
+
+def _supersedes(pair: _Pair) -> bool:
+    """Return whether a quorum has committed an entry in place of the rest of the other log."""
+    own, other, index = pair.own, pair.other, pair.difference
+    if not other.committed <= pair.shared < index <= own.committed:
+        return False
+    # `--force-new-cluster` commits without a quorum.
+    return not (
+        _excludes(own, other)
+        or own.entries[index].term == other.entries[index].term
+        or any(one.is_forced for later, one in own.entries.items() if later > pair.shared)
+    )
+
+
+def _explain(best: Facts, pairs: Sequence[_Pair]) -> Decision:
+    """Return why the source with the highest rank cannot be chosen."""
+    covered = _covered(best, pairs)
+    own_pairs = [pair for pair in pairs if pair.own is best]
+    pair = next(one for one in own_pairs if one.other.name not in covered or _is_beaten(one))
+    other, names = pair.other, f"{best.name} and {pair.other.name}"
+    if not pair.is_related:
+        reason = f"{names} share no history id and no request, so they may be from different clusters"
+        return Decision(Code.UNRELATED, reason)
+    if not pair.difference or not pair.shared:
+        reason = f"the logs of {names} do not overlap. {best.name} looks newer, but that cannot be proved"
+        return Decision(Code.NO_OVERLAP, reason)
+    return Decision(
+        Code.OTHER_WRITES,
+        f"{best.name} has the newest log, but lacks the writes of {other.name} after index {pair.shared}, "
+        "which may have been acknowledged",
+    )

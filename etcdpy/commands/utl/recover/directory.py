@@ -1,0 +1,204 @@
+"""A stopped member's data directory, intact or damaged, as the source of a recovery."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl import verify
+from etcdpy.commands.utl.lock import lock_for_reading
+from etcdpy.commands.utl.recover import member_log
+from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.commands.utl.recover.source import Source, Target
+from etcdpy.commands.utl.salvage.command import write_salvaged
+from etcdpy.commands.utl.salvage.log import Log
+from etcdpy.commands.utl.salvage.rebuild import open_database
+from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
+from etcdpy.server.core.history_id import HISTORY_ID_NAME
+from etcdpy.server.core.origin import ORIGIN_NAME
+from etcdpy.server.core.stored_id import decode_id
+from etcdpy.server.snapshots import ReceivedDatabases
+from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
+from etcdpy.state.mvcc import CorruptStore
+from etcdpy.state.mvcc.compaction import SCHEDULED
+from etcdpy.state.mvcc.records import main_of
+from etcdpy.storage import wal
+from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
+from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TAILS_NAME, TERM
+from etcdpy.storage.backend.file_check import BadPages
+from etcdpy.storage.backend.read_only import open_tables
+from etcdpy.storage.backend.structure import TableCheck
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from pathlib import Path
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.server.startup.bootstrap import Layout
+
+_DATABASE_DAMAGE: Final = (BadPages, BackendCorrupt, CorruptStore)
+
+
+class _Head(NamedTuple):
+    """The last entry that a database includes, its revision, and its member. None and 0 mean unknown."""
+
+    applied: int | None
+    term: int = 0
+    revision: int | None = None
+    identity: bytes | None = None
+
+
+class DirectorySource(Source):
+    """A data directory, which stays locked until `stack` is closed.
+
+    Attributes:
+        members: the members of its cluster, as far as the log shows them.
+        is_restored: whether a restore may have raised its revision.
+    """
+
+    def __init__(self, name: str, layout: Layout, options: Options, stack: ExitStack) -> None:
+        self._layout, self._stack = layout, stack
+        self._database = layout.backend
+        self._log_damage = self._database_damage = ""
+        stack.enter_context(lock_for_reading(layout, options.seconds("timeout")))
+        with Progress(f"Reading {name}", in_bytes=False):
+            tail = self._read_tail()
+            head = self._read_head(tail.snapshot_index)
+        member_id, cluster_id = tail.identity.member_id, tail.identity.cluster_id
+        if member_id and head.identity not in (None, IDENTITY_IDS.pack(member_id, cluster_id)):
+            raise CommandError(
+                f"{layout.backend} and the log in {layout.wal_dir} belong to different members: check "
+                "--from-wal-dir"
+            )
+        self.members, self._snapshot_index = tail.members, tail.snapshot_index
+        self.is_restored = (layout.wal_dir / ORIGIN_NAME).exists()
+        entries = self._merge(tail, head)
+        facts = Facts(
+            name,
+            Kind.DIRECTORY,
+            head.revision,
+            cluster_id=cluster_id,
+            history_id=_read_history_id(layout, tail.snapshot_index),
+            member_id=member_id,
+            members=frozenset(member.id for member in tail.members),
+            entries=entries,
+            committed=max(tail.committed, head.applied or 0),
+            damage=self._log_damage or self._database_damage,
+            is_end_unknown=bool(self._log_damage) and head.applied is None,
+            has_disagreement=(layout.snap_dir / DISAGREEMENT_NAME).exists(),
+        )
+        has_data = facts.writes_after(0) or head.revision != 1 or facts.history_id
+        self.facts = replace(
+            facts, pending_writes=facts.writes_after(head.applied or 0), is_unused=not has_data
+        )
+
+    def read_entries(self, windows: Sequence[range]) -> Mapping[int, Fingerprint]:
+        if self._log_damage:
+            log = self._salvaged_log
+            return member_log.fingerprints(
+                entry for window in windows for entry in log.entries(window.start - 1, window.stop - 1)
+            )
+        end = self._snapshot_index + 1
+        wanted = {index for window in windows for index in range(window.start, min(window.stop, end))}
+        return member_log.read_committed(self._layout, wanted) if wanted else {}
+
+    def verified(self) -> Facts:
+        if self.facts.damage or self.facts.is_verified:
+            return self.facts
+        report = verify.Report()
+        try:
+            verify.check_database(self._database, report)
+        except _DATABASE_DAMAGE as error:
+            report.add(error)
+        return replace(self.facts, damage=next((one.reason for one in report.findings), ""), is_verified=True)
+
+    def build(self, target: Target) -> int:
+        return write_salvaged(
+            self._layout, target.staging, target.cluster, target.options, target.new_revision, target.report
+        )
+
+    @cached_property
+    def _salvaged_log(self) -> Log:
+        # SQLite keeps a database without a name in an unlinked temporary file.
+        return Log(self._stack.enter_context(closing(sqlite3.connect(""))), self._layout)
+
+    def _read_tail(self) -> member_log.Tail:
+        try:
+            return member_log.read_intact_tail(self._layout)
+        except (CommandError, wal.WalError, DecodeError) as error:
+            self._log_damage = str(error).partition(". ")[0]  # the rest is advice
+        return member_log.read_damaged_tail(self._salvaged_log)
+
+    def _read_head(self, snapshot_index: int) -> _Head:
+        received = ReceivedDatabases(self._layout.snap_dir).path(snapshot_index)
+        try:
+            head = _read_intact_head(self._database)
+            if (head.applied or 0) < snapshot_index and received.exists():  # a start would install it
+                self._database = received
+                head = _read_intact_head(received)._replace(identity=head.identity)
+        except FileNotFoundError:
+            self._database_damage = f"{self._database} is missing"
+        except _DATABASE_DAMAGE as error:
+            self._database_damage = f"{self._database}: {error}"
+        else:
+            if (head.applied or 0) >= snapshot_index:
+                return head
+            self._database_damage = f"{self._database} is older than the raft snapshot"
+        with ExitStack() as stack:
+            _, catalog = open_database(self._layout, self._salvaged_log, stack)
+        return _Head(None if catalog.is_outdated else catalog.position)
+
+    def _merge(self, tail: member_log.Tail, head: _Head) -> dict[int, Fingerprint]:
+        """Return the entries of the log, and the database's last one if the log lacks it."""
+        if not head.applied or not head.term:
+            return tail.entries
+        if (logged := tail.entries.get(head.applied)) is not None:
+            if logged.term != head.term:
+                self._database_damage = f"the database and the log differ at index {head.applied}"
+            return tail.entries
+        # The lost part of the log may have replaced the uncommitted entries of an earlier term.
+        kept = {
+            index: one
+            for index, one in tail.entries.items()
+            if index <= tail.committed or one.term >= head.term
+        }
+        return kept | {head.applied: Fingerprint(head.term)}
+
+
+def _read_intact_head(path: Path) -> _Head:
+    """Read the head of a database, after checking the pages that this needs."""
+
+    def refuse(reason: str) -> None:
+        raise BadPages(reason)
+
+    with path.open("rb") as file:
+        with TableCheck(file.fileno(), lambda _size: None) as check:
+            names = [TAILS_NAME, NAMES[Bucket.META], NAMES[Bucket.KEY]]
+            names += check.tables.keys() & {NAMES[Bucket.SUMS], NAMES[Bucket.IDENTITY]}
+            for name in names:
+                if name not in check.tables:
+                    refuse(f"table {name.decode()} is missing")
+                check.check_table(name)
+        with open_tables(path, file.fileno(), names, refuse) as view:
+            meta, last = dict(view.items(Bucket.META)), view.last(Bucket.KEY)
+            return _Head(
+                int.from_bytes(meta.get(CONSISTENT_INDEX, b"")),
+                int.from_bytes(meta.get(TERM, b"")),
+                max(1, main_of(meta.get(SCHEDULED, b"")), 0 if last is None else main_of(last[0])),
+                view.get(Bucket.IDENTITY, IDENTITY_KEY) if NAMES[Bucket.IDENTITY] in names else None,
+            )
+
+
+def _read_history_id(layout: Layout, snapshot_index: int) -> int:
+    try:
+        value, required_index = decode_id((layout.wal_dir / HISTORY_ID_NAME).read_bytes())
+    except (OSError, ValueError):
+        return 0
+    return value if required_index in (0, snapshot_index) else 0

@@ -1,0 +1,125 @@
+"""What is known about a source of a recovery. Nothing here reads a file."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
+from etcdpy.operations.backup.format import Anchor
+from etcdpy.raft import codec as raft_codec
+from etcdpy.server.apply.requests import kind_of
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from etcdpy.raft.messages import Entry
+
+# Logs are compared from this many entries before the commit index of each source. A request has a unique id,
+# so two logs that share one also share all earlier entries.
+COMPARED_ENTRIES: Final = 1000
+_KEY_WRITES: Final = ("put", "delete_range", "txn")
+# The new cluster makes these anew.
+_CLUSTER_NOTES: Final = ("cluster_member_attr_set", "cluster_version_set")
+
+
+class Kind(StrEnum):
+    """The kinds of sources."""
+
+    DIRECTORY = "directory"
+    ARCHIVE = "archive"
+    SNAPSHOT = "snapshot"
+
+
+class Fingerprint(NamedTuple):
+    """What is known about one log entry. A raft snapshot or a database records only its term.
+
+    Attributes:
+        content: a digest of its type and data. A login counts as empty, as in an archive.
+        anchor: the digest by which an archive names an entry that it may not contain.
+        is_write: whether it may change what a recovery keeps.
+        is_forced: whether `--force-new-cluster` has appended it.
+    """
+
+    term: int
+    content: str = ""
+    anchor: str = ""
+    is_request: bool = False
+    is_write: bool = True
+    is_forced: bool = False
+
+    @classmethod
+    def of(cls, entry: Entry) -> Fingerprint:
+        data = b"" if is_login(entry) else entry.data
+        content = hashlib.sha256(bytes((entry.type,)) + data).hexdigest()[:16]
+        if entry.type:
+            is_forced = entry.term > BOOTSTRAP_TERM and not raft_codec.decode_conf_change(data).id
+            return cls(entry.term, content, Anchor.of(entry).digest, is_write=False, is_forced=is_forced)
+        if not data:
+            return cls(entry.term, content, is_write=False)
+        kind = kind_of(data)
+        is_write = kind in _KEY_WRITES or not (kind in _CLUSTER_NOTES or has_no_effect(entry))
+        return cls(entry.term, content, Anchor.of(entry).digest, is_request=True, is_write=is_write)
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """One source. An id is 0 if it is unknown.
+
+    Attributes:
+        name: as on the command line.
+        revision: the stored revision, or None if it cannot be read.
+        pending_writes: the writes that only the log has. Each may add a revision.
+        members: the ids of the cluster's members at the end of a directory's log.
+        entries: by index; at least those in the `window` of each source, as far as this one has them.
+        committed: the last index that is known to be committed. Later entries may be acknowledged too.
+        damage: the first finding.
+        is_verified: whether all of its data was checked for damage.
+        is_end_unknown: whether it may have data from after `last_index`.
+        is_unused: whether it is a member that has never received a request or a snapshot.
+        has_disagreement: whether the member has recorded that its data differs from another member's.
+    """
+
+    name: str
+    kind: Kind
+    revision: int | None = None
+    pending_writes: int = 0
+    cluster_id: int = 0
+    history_id: int = 0
+    timeline: str = ""
+    member_id: int = 0
+    members: frozenset[int] = frozenset()
+    entries: Mapping[int, Fingerprint] = field(default_factory=dict)
+    committed: int = 0
+    damage: str = ""
+    is_verified: bool = False
+    is_end_unknown: bool = False
+    is_unused: bool = False
+    has_disagreement: bool = False
+
+    @property
+    def last_index(self) -> int:
+        return max(self.committed, max(self.entries, default=0))
+
+    @property
+    def last_term(self) -> int:
+        return self.entries[max(self.entries)].term if self.entries else 0
+
+    @property
+    def revision_max(self) -> int:
+        return (self.revision or 0) + self.pending_writes
+
+    @property
+    def window(self) -> range:
+        """The indexes at which the other sources are compared with this one."""
+        if not self.entries:
+            return range(0)
+        return range(max(self.committed - COMPARED_ENTRIES, 1), self.last_index + COMPARED_ENTRIES)
+
+    def writes_after(self, index: int) -> int:
+        """Return the number of writes after an index. An unknown entry counts as a write."""
+        others = sum(later > index and not one.is_write for later, one in self.entries.items())
+        return max(self.last_index - index - others, 0)

@@ -1,0 +1,106 @@
+"""The choice of `etcdpyutl recover`, without files."""
+
+from dataclasses import replace
+from itertools import permutations
+
+import pytest
+
+from etcdpy.commands.utl.recover.decision import decide
+from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
+
+
+def log(text, **facts):
+    """Return a directory. Each word of `text` is an entry, and `|` follows the last committed one.
+
+    An entry is its term and a letter for a write, `-` for an empty entry, `!` for a forced one, `@` and a
+    letter for an anchor, or nothing if only the term is known. `.` is an entry that the log does not have.
+    """
+    entries = {}
+    for index, word in enumerate(text.replace("|", "").split(), 1):
+        if "@" in word:
+            entries[index] = Fingerprint(int(word[0]), anchor=word[2:])
+        elif word != ".":
+            data = word[1:]
+            is_write = data not in ("-", "!")
+            entries[index] = Fingerprint(int(word[0]), data, data, data.isalpha(), is_write, data == "!")
+    usual = {"revision": 10, "cluster_id": 1, "history_id": 7, "member_id": 1, "members": frozenset({1, 2})}
+    committed = len(text.partition("|")[0].split())
+    return Facts("", Kind.DIRECTORY, entries=entries, committed=committed, **usual | facts)
+
+
+def archive(text, **facts):
+    return replace(log(text, history_id=0, member_id=0, members=frozenset(), **facts), kind=Kind.ARCHIVE)
+
+
+def snapshot(revision):
+    return Facts("", Kind.SNAPSHOT, revision)
+
+
+FORCED = {"member_id": 2, "members": frozenset({2})}
+# The first source of each case is chosen.
+DECIDED = {
+    "a longer log": [log("2a 2b 2c"), log("2a 2b")],
+    "an uncommitted end": [log("2a | 2b 2c"), log("2a 2b")],
+    "an archive that is ahead": [archive("2a 2b 2c"), log("2a | 2b")],
+    "an archive that is behind": [log("2a | 2b 2c"), archive("2a 2b")],
+    "a verified directory before an equal archive": [log("2a 2b"), archive("2a 2b")],
+    "an archive with only a base": [log("2a 2b 2c"), archive(". 2@b")],
+    "a deposed leader's longer log": [log("2a 3- 3b"), log("2a | 2x 2y 2z")],
+    "a deposed leader beside an idle one": [log("2a 3-"), log("2a | 2x"), log("2a")],
+    "a committed entry before a later term": [log("2a 2b"), log("2a | 3- 3x")],
+    "a commit that only the archive knows": [log("2a | 3- 3b 3c"), archive("2a 3- 3b"), log("2a | 2x")],
+    "a later term, if no write is lost": [log("2a | 4- 4b"), log("2a | 3-")],
+    "a request in place of history ids": [log("2a 2b", history_id=0), log("2a")],
+    "a snapshot at the other's end": [log(". 2 3- 3c"), log("2a 2b")],
+    "a log that begins at the other's end": [log(". . 2c"), log("2a 2b")],
+    "an archive between two logs": [log(". . 2 2d 2e"), archive("2a 2b 2c 2d"), log("2a")],
+    "forcing that has lost nothing": [log("2a 2b 2! 3- 3c", **FORCED), log("2a | 2b")],
+    "intact before equal and damaged": [log("2a 2b"), log("2a 2b", damage="x")],
+    "intact before damaged without more writes": [archive("2a"), log("2a 3-", damage="x")],
+    "a damaged source alone": [log("2a", damage="x", is_end_unknown=True)],
+    "a snapshot alone": [snapshot(5)],
+    "a snapshot that is no newer": [log("2a"), snapshot(10)],
+    "a snapshot that the replay may reach": [log("2a | 2b", pending_writes=1), snapshot(11)],
+    "an unused member": [snapshot(5), log("1-", is_unused=True, history_id=0)],
+}
+UNDECIDED = {
+    "foreign: history ids": [log("2a 2b"), log("2a", history_id=8)],
+    "foreign: cluster ids": [log("2a"), archive(". . 2x", cluster_id=2)],
+    "unrelated: equal cluster ids and terms": [log("1- 2- 2a", history_id=0), log("1- 2-", history_id=0)],
+    "unrelated: an archive after the log": [log("2a"), archive(". . 2c")],
+    "conflict: forcing": [log("2a 2! 3- 3x", **FORCED), archive("2a 2b")],
+    "conflict: equal terms and indexes": [log("2a 2x 2y"), log("2a 2b")],
+    "conflict: an anchor": [log("2a 2x 2y"), archive(". 2@b")],
+    "conflict: between two losers": [log(". . 3 3z"), log("2a 2x 3-"), log("2a 2b 3-")],
+    "no-overlap: a later snapshot": [log(". . . 2 2e"), log("2a 2b")],
+    "no-overlap: terms after forcing": [log(". . . 3 3e"), log("2a 2! 3- 3x", **FORCED)],
+    "other-writes: figure 8 of the Raft paper": [log("2a | 3- 3x"), log("2a | 2b")],
+    "other-writes: a later term without writes": [log("2a | 3-"), log("2a | 2b")],
+    "other-writes: a forced entry": [archive("2a 2x 2! 3-"), log("2a | 3- 3b")],
+    "other-writes: a forced member": [log("2a 2x", **FORCED), log("2a | 3- 3b")],
+    "other-writes: two leaders of a term": [log("2a 2x"), log("2a | 2b")],
+    "other-writes: a database ahead of all logs": [log("2a 2b"), log("2a", revision=11)],
+    "disagreement: in an older source": [log("2a 2b"), log("2a", has_disagreement=True)],
+    "disagreement: alone": [log("2a", has_disagreement=True)],
+    "damaged: the newest": [log("2a 2b", damage="x"), log("2a")],
+    "damaged: beside a snapshot": [log("2a", damage="x"), snapshot(2)],
+    "damaged: all": [log("2a 2b", damage="x"), log("2a", damage="y")],
+    "damaged: an unknown end": [log("2a 2b"), log("2a", damage="x", is_end_unknown=True)],
+    "snapshot: a higher revision": [log("2a"), snapshot(11)],
+    "snapshot: several": [snapshot(1), snapshot(2)],
+}
+
+
+def decisions(sources):
+    """Return the decision for each order of the sources, whose names are their numbers."""
+    return map(decide, permutations(replace(one, name=str(number)) for number, one in enumerate(sources)))
+
+
+@pytest.mark.parametrize("case", DECIDED)
+def test_decided(case):
+    assert {one.chosen for one in decisions(DECIDED[case])} == {"0"}
+
+
+@pytest.mark.parametrize("case", UNDECIDED)
+def test_undecided(case):
+    assert {(one.chosen, one.code) for one in decisions(UNDECIDED[case])} == {(None, case.partition(":")[0])}

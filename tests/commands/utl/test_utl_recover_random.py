@@ -1,0 +1,125 @@
+"""`etcdpyutl recover` after random failures, judged by the writes that the cluster has acknowledged.
+
+One run of a cluster leaves many copies of directories and of the archive. Each case takes some of them, and
+may damage them.
+"""
+
+import random
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.commands.utl.outages import Outage, digest_of_files, keys_in_files, recover, stored_keys
+from tests.commands.utl.salvaging import DATABASE, copy, overwrite, segment
+from tests.support.groups import sized
+
+pytestmark = pytest.mark.cluster
+SHORT_LOGS = ("--snapshot-count=7", "--snapshot-catchup-entries=2")
+RUNS = [(0, 3), *(pytest.param(seed, 3 + seed % 2 * 2, marks=pytest.mark.slow) for seed in range(1, 13))]
+
+
+@pytest.mark.parametrize(("seed", "size"), RUNS)
+def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, record_property, seed, size):
+    rng = random.Random(seed)
+    flags = SHORT_LOGS[: (seed + 1) % 3]
+    with Outage(utl.directory / "cluster", candidate, size, *flags) as outage:
+        directories, archives, snapshots = fail_at_random(outage, rng, forces=seed % 4 == 3)
+    acknowledged = outage.acknowledged.keys()
+    has = {one: keys_in_files(one) for one in directories} | {one: stored_keys(one) for one in snapshots}
+    has |= {one: keys_of(utl, "backup", "restore", one) for one in archives}
+    codes = Counter()
+    for _ in range(sized(8, 60)):
+        shutil.rmtree(utl.directory / "damaged", ignore_errors=True)
+        chosen = rng.sample(directories, rng.randint(1, size - 1)) + rng.sample(archives, rng.randint(0, 1))
+        sources = {one: has[one] for one in chosen}
+        logged = set().union(*sources.values())
+        is_one_history = logged <= acknowledged and flags != SHORT_LOGS and seed % 4 != 3
+        for one in [one for one in chosen if rng.random() < 0.2]:
+            del sources[one]
+            sources.update([damaged_copy(utl, one, rng)])
+            is_one_history = False
+        if rng.random() < 0.3:
+            snapshot = rng.choice(snapshots)
+            sources[snapshot] = has[snapshot]
+            is_one_history &= has[snapshot] < logged
+        before = digest_of_files(*map(path_of, sources))
+        member = ("--name=new", "--initial-advertise-peer-urls=http://127.0.0.1:1")
+        result = recover(utl, *rng.sample(list(sources), len(sources)), *member, "--allow-missing-log")
+        assert digest_of_files(*map(path_of, sources)) == before
+        codes[result.fields["code"]] += 1
+        if result.fields["chosen"] is None:
+            assert not is_one_history, result.fields
+        else:
+            assert result.keys >= acknowledged & set().union(*sources.values()), result.fields
+            assert result.fields["new_revision"] >= 10**9
+    record_property("decisions", dict(codes))
+
+
+def fail_at_random(outage, rng, *, forces):
+    """Return the copies of directories, those of the archive, and snapshots."""
+    for _ in range(2):  # the first write may be in the base, and the second is in a segment
+        outage.write()
+        outage.wait_archived()
+    directories, archives, snapshots = [], [], []
+    steps = ["lag", "depose", *rng.choices(["lag", "depose"], k=sized(0, 3))]
+    for step in rng.sample(steps, len(steps)):
+        snapshots.append(outage.snapshot())
+        archives.append(outage.copy_of_archive())
+        if step == "depose":
+            leader = outage.depose()
+            directories += map(outage.copy_of, outage.members)
+            outage.restart([one for one in outage.members if one is not leader])
+            outage.write(rng.randint(1, 12))
+        else:
+            outage.restart([one for one in outage.members if not one.is_running])
+            outage.write()
+            for member in rng.sample(outage.members, len(outage.members) // 2):
+                if rng.random() < 0.3:
+                    outage.stop_member(member)
+                directories.append(outage.copy_of(member))
+                outage.write(rng.randint(1, 12))
+    outage.wait_archived()
+    archives.append(outage.copy_of_archive())
+    outage.write(rng.randint(0, 2))
+    outage.kill_all()
+    directories += map(outage.copy_of, outage.members)
+    outage.flags += ("--force-new-cluster", "--backup-url=none")
+    for member in outage.members if forces else ():
+        outage.start_member(member)
+        outage.write(rng.randint(1, 5))
+        directories.append(outage.copy_of(member))
+    return directories, archives, snapshots
+
+
+def damaged_copy(utl, source, rng):
+    """Return a damaged copy of a directory or an archive, and the keys that can still be read from it."""
+    target = copy(path_of(source), utl.directory / "damaged" / path_of(source).name)
+    if isinstance(source, str):
+        for path in rng.sample(sorted(target.glob("*/log/[0-9]*")), 1):
+            path.unlink()
+        return target.as_uri(), keys_of(utl, "backup", "restore", target.as_uri())
+    path = rng.choice([target / DATABASE, segment(target)])
+    offset = rng.randrange(len(path.read_bytes().rstrip(b"\0")))
+    match rng.choice(["zero", "garble", "garble", "truncate", "delete"]):
+        case "zero":
+            overwrite(path, offset - offset % 4096, bytes(4096 if path.name == "db" else 512))
+        case "garble":
+            overwrite(path, offset, rng.randbytes(rng.choice([1, 20, 300])))
+        case "truncate":
+            path.write_bytes(path.read_bytes()[:offset])
+        case "delete":
+            path.unlink()
+    return target, keys_of(utl, "salvage", target, "--allow-missing-log")
+
+
+def keys_of(utl, *command):
+    """Return the keys that a command gets from one source alone."""
+    alone = utl.directory / "alone"
+    shutil.rmtree(alone, ignore_errors=True)
+    return set() if utl.run(*command, f"--data-dir={alone}").code else stored_keys(alone / DATABASE)
+
+
+def path_of(source):
+    return Path(str(source).removeprefix("file://"))
