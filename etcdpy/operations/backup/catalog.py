@@ -241,6 +241,17 @@ class TimelineCatalog:
         marks = [*(header.marks[-1:] if header else ()), *(one.mark for one in self.bases[-1:])]
         return max(marks, key=lambda mark: mark.index, default=None)
 
+    def with_exact_end(self) -> TimelineCatalog:
+        """Return a catalog whose end no overlap hides, unless the log is too long for a quick scan.
+
+        This one stays unscanned, so that an outage during the scan cannot fail a finished replay.
+        """
+        if self.log.is_scanned or self._is_long:
+            return self
+        scanned = TimelineCatalog(self.archive, self.id, self._progress)
+        scanned.log.scan()
+        return self if scanned.newest() == self.newest() or not scanned.bases else scanned
+
     def highest_revision(self) -> int:
         """Return the highest revision that the timeline's cluster is known to have reached."""
         end = self.newest()

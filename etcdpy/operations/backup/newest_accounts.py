@@ -5,6 +5,7 @@ Users and roles depend only on auth entries, so keys and leases are not replayed
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.backup.applying import apply_entries, offline_state
@@ -30,6 +31,7 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
     Raises:
         BackupError: a required file cannot be read.
     """
+    replay = replace(replay, timeline=replay.timeline.with_exact_end())
     timeline, end = replay.timeline, replay.timeline.newest()
     if end is None or end.index <= replay.index:
         return Accounts.of(replay.state)

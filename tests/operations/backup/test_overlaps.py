@@ -1,20 +1,24 @@
 """A segment is found and kept however many segments of another member begin inside it."""
 
 import random
+from contextlib import nullcontext
 from itertools import pairwise
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.backup.outcome import safe_revision
 from etcdpy.commands.utl.backup.restore import _check_above
-from etcdpy.operations.backup import documents, names
+from etcdpy.operations.backup import documents, names, newest_accounts
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NewerFormatError, NotRestorableError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.moments import Moment, choose_files
+from etcdpy.operations.backup.replay import Replay
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, newest, ranges, read_moment
 
@@ -307,6 +311,19 @@ def test_a_long_segment_far_from_the_bases_and_the_end_is_restored():
     late = Moment(time_ns=800 * SECOND, cluster_revision=700)
     for moment in (Moment(), Moment(revision=700), Moment(index=700), Moment(time_ns=800 * SECOND), late):
         assert choose_files(history.catalog(), moment).last_index == 700
+
+
+def test_users_are_compared_up_to_the_end_of_a_hidden_long_segment(monkeypatch):
+    def stop(replay, *_arguments):
+        raise BackupError(f"compared up to {replay.timeline.newest().index}")
+
+    timeline = without_the_base_of_the_fork().catalog()
+    state = SimpleNamespace(backend=SimpleNamespace(consistent_index=timeline.newest().index))
+    monkeypatch.setattr(newest_accounts, "temporary_backend", nullcontext)
+    monkeypatch.setattr(newest_accounts, "_copy_latest", stop)
+    with pytest.raises(BackupError, match="compared up to 80"):
+        newest_accounts.newest_accounts(Replay(state, timeline, Path(), None, None, ()), None)
+    assert not timeline.log.is_scanned
 
 
 def test_a_small_bump_is_compared_with_the_end_of_a_hidden_long_segment():
