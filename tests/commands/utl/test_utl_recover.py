@@ -50,7 +50,8 @@ def scene(candidate, tmp_path_factory):
         outage.write()
         outage.wait_archived()
         outage.write()
-        found.old_snapshot = outage.snapshot()
+        outage.wait_archived()
+        found.old_snapshot, found.early_revision = outage.snapshot(), max(outage.acknowledged.values())
         outage.stop_member(survivor)
         found.lagging, found.early_keys = outage.copy_of(survivor), set(outage.acknowledged)
         found.lost_key = application.write()
@@ -163,6 +164,15 @@ def test_damaged_directory_wins_only_alone(scene, utl, part):
         replace_in(data / DATABASE if part == "record" else segment(data), b"alive", b"ALIVE")
     assert recover(utl, scene.lagging, data).fields["code"] == "damaged"
     assert recover(utl, data).keys == scene.early_keys | {b"last"}
+
+
+def test_damage_that_only_the_restore_finds_is_undecided(scene, utl):
+    archive = copy(Path(scene.archive.removeprefix("file://")), utl.directory / "archive")
+    last = max(archive.glob("*/log/[0-9]*"))
+    last.write_bytes(last.read_bytes()[:-6] + b"damage")
+    assert recover(utl, scene.lagging, archive.as_uri(), scene.key).fields["code"] == "damaged"
+    earlier = recover(utl, archive.as_uri(), scene.key, f"--revision={scene.early_revision}")
+    assert earlier.keys == scene.early_keys
 
 
 def test_recorded_disagreement_is_undecided(scene, utl):

@@ -97,7 +97,9 @@ def damaged_copy(utl, source, rng):
     """Return a damaged copy of a directory or an archive, and the keys that can still be read from it."""
     target = copy(path_of(source), utl.directory / "damaged" / path_of(source).name)
     if isinstance(source, str):
-        for path in rng.sample(sorted(target.glob("*/log/[0-9]*")), 1):
+        path = rng.choice(sorted(target.glob("*/*/[0-9]*")))
+        overwrite(path, rng.randrange(path.stat().st_size), b"damage")
+        if rng.random() < 0.3:
             path.unlink()
         return target.as_uri(), keys_of(utl, "backup", "restore", target.as_uri())
     path = rng.choice([target / DATABASE, segment(target)])

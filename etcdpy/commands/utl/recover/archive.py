@@ -13,7 +13,8 @@ from etcdpy.commands.utl.backup.restore import write_replay
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.commands.utl.recover.source import Source, Target
 from etcdpy.foundation.escaping import printable
-from etcdpy.operations.backup.errors import DamagedError, NotRestorableError
+from etcdpy.operations.backup.errors import DamagedError, NotRestorableError, WrongKeyError
+from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.replay import replayed
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ class ArchiveSource(Source):
         damage = ""
         try:
             base = timeline.choose().base
-            if base.recipients:
+            if base.recipients and self._moment == Moment():
                 timeline.archive.identities.check(base.name, base.recipients)
         except NotRestorableError as error:
             damage = str(next(iter(timeline.problems.values()), error)).partition("\n")[0]
@@ -65,7 +66,8 @@ class ArchiveSource(Source):
                     break
                 first = max(index, segment.first_index)
                 last = min(max(log.scan().reach(segment.end).index, first), window.stop - 1)
-                with suppress(DamagedError):  # the restore reports it, if it needs that file
+                # The restore reports these, if it needs that file. An old file may have an earlier key.
+                with suppress(DamagedError, WrongKeyError):
                     for _, entries in log.entries(first - 1, last):
                         found.update({entry.index: Fingerprint.of(entry) for entry in entries})
                         index = entries[-1].index + 1

@@ -21,7 +21,7 @@ from etcdpy.commands.utl.recover.report import NewMember, Report
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
 from etcdpy.commands.utl.recover.source import Source, Target
 from etcdpy.commands.utl.salvage.command import REPORT_MEMORY_BYTES
-from etcdpy.operations.backup.errors import BackupError, SettingError
+from etcdpy.operations.backup.errors import BackupError, NotRestorableError, SettingError
 from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt
@@ -124,6 +124,12 @@ class _Recovery:
         with _errors_of(source.facts.name):
             try:
                 revision = source.build(target)
+            except NotRestorableError as error:
+                if source.facts.damage or self._decide().code is not Code.NEWEST:
+                    raise
+                # Only a restore reads all files of an archive, so the choice did not know this damage.
+                source.facts = replace(source.facts, damage=str(error).partition("\n")[0])
+                return self.build(staging, details)
             except BackendError as error:
                 raise CommandError(
                     f"cannot write {options.text('data-dir')} ({error}): is the disk full?"
@@ -142,7 +148,7 @@ class _Recovery:
 
     def _read_overlaps(self) -> None:
         """Add to each source's facts its entries near the ends of all logs."""
-        windows = _merged([one.window for one in self._facts() if one.window])
+        windows = _merged([window for one in self._facts() for window in one.windows])
         for name, source in self._sources.items():
             with _errors_of(name), Progress(f"Comparing {name}", in_bytes=False):
                 entries = {**source.facts.entries, **source.read_entries(windows)}

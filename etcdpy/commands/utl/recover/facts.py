@@ -40,6 +40,7 @@ class Fingerprint(NamedTuple):
     Attributes:
         content: a digest of its type and data. A login counts as empty, as in an archive.
         anchor: the digest by which an archive names an entry that it may not contain.
+        is_request: whether it has a unique id.
         is_write: whether it may change what a recovery keeps.
         is_forced: whether `--force-new-cluster` has appended it.
     """
@@ -56,8 +57,11 @@ class Fingerprint(NamedTuple):
         data = b"" if is_login(entry) else entry.data
         content = hashlib.sha256(bytes((entry.type,)) + data).hexdigest()[:16]
         if entry.type:
-            is_forced = entry.term > BOOTSTRAP_TERM and not raft_codec.decode_conf_change(data).id
-            return cls(entry.term, content, Anchor.of(entry).digest, is_write=False, is_forced=is_forced)
+            has_id = bool(raft_codec.decode_conf_change(data).id)
+            is_forced = entry.term > BOOTSTRAP_TERM and not has_id
+            return cls(
+                entry.term, content, Anchor.of(entry).digest, has_id, is_write=False, is_forced=is_forced
+            )
         if not data:
             return cls(entry.term, content, is_write=False)
         kind = kind_of(data)
@@ -74,7 +78,7 @@ class Facts:
         revision: the stored revision, or None if it cannot be read.
         pending_writes: the writes that only the log has. Each may add a revision.
         members: the ids of the cluster's members at the end of a directory's log.
-        entries: by index; at least those in the `window` of each source, as far as this one has them.
+        entries: by index; at least those in the `windows` of each source, as far as this one has them.
         committed: the last index that is known to be committed. Later entries may be acknowledged too.
         damage: the first finding.
         is_verified: whether all of its data was checked for damage.
@@ -113,11 +117,14 @@ class Facts:
         return (self.revision or 0) + self.pending_writes
 
     @property
-    def window(self) -> range:
+    def windows(self) -> list[range]:
         """The indexes at which the other sources are compared with this one."""
         if not self.entries:
-            return range(0)
-        return range(max(self.committed - COMPARED_ENTRIES, 1), self.last_index + COMPARED_ENTRIES)
+            return []
+        end = range(max(self.committed - COMPARED_ENTRIES, 1), self.last_index + COMPARED_ENTRIES)
+        # The end may have only logins, which an archive does not keep.
+        anchor = max((index for index, one in self.entries.items() if one.anchor), default=end.start)
+        return [range(anchor, anchor + 1), end]
 
     def writes_after(self, index: int) -> int:
         """Return the number of writes after an index. An unknown entry counts as a write."""
