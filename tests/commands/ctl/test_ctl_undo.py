@@ -135,6 +135,7 @@ def test_a_transaction_that_may_still_commit_has_no_undo_command(scene):
     scene.save(TWENTY)
     scene.on_write = [lambda send: send(), *[delay] * writer.FAILURES_MAX]
     assert "rollback" not in scene.apply("-y", code=1)
+    assert "not in force" not in scene.errors
     for text in ("outcome is unknown", f" history {scene.prefix}k08 ", f"--revert={first}-REVISION"):
         assert text in scene.errors
 
@@ -152,7 +153,7 @@ def test_the_undo_covers_the_transaction_that_crosses_the_quota(scene, is_applie
     assert scene.keys == {}
 
 
-def test_a_dry_run_reports_a_lack_of_space(scene):
+def test_a_dry_run_reports_a_lack_of_space(scene, monkeypatch):
     def problems():
         return [problem["kind"] for problem in scene.report("--dry-run")["problems"]]
 
@@ -164,6 +165,8 @@ def test_a_dry_run_reports_a_lack_of_space(scene):
     scene.client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, **alarm))
     try:
         assert problems() == ["space"]
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", scene.endpoint)
+        assert f"ETCDCTL_ENDPOINTS={scene.endpoint} etcdpyctl " in scene.run(*PATIENT, "usage")
     finally:
         scene.client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, **alarm))
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import PermissionDenied, Unimplemented
+from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.changes.limits import find_forbidden_key
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
@@ -62,8 +62,9 @@ def _find_lack_of_space(client: CommandClient, plan: Plan, limits: Limits) -> st
 
 def _read_status(client: CommandClient) -> pb.StatusResponse:
     """Return a member's status, or only its alarms. Some etcd releases restrict Status to root."""
-    with suppress(PermissionDenied, Unimplemented):
+    # The result leads to a warning at most, so a failure must not stop the command.
+    with suppress(EtcdError):
         return client.try_call(rpcs.STATUS, pb.StatusRequest())
-    with suppress(PermissionDenied, Unimplemented):
+    with suppress(EtcdError):
         return pb.StatusResponse(errors=map(str, client.try_call(rpcs.ALARM, pb.AlarmRequest()).alarms))
     return pb.StatusResponse()

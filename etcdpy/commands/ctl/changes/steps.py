@@ -110,7 +110,8 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transac
             if failure and undecided:
                 report.outcome = "unknown"
                 advice = _unknown_advice(report, undecided.first_key, watch.revision, revisions)
-                failure = CommandError(f"{failure}\n{advice}", failure.code)
+                cause = str(failure).replace(f". {report.incomplete}", "")  # it may be complete after all
+                failure = CommandError(f"{cause}\n{advice}", failure.code)
             elif revisions:
                 report.outcome = "changed"
                 report.add_undo(min(revisions), max(revisions), is_mixed=watch.has_other_writes(revisions))
