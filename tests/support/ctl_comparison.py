@@ -58,7 +58,7 @@ STATE = tuple(
 GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 # The lines in the lists of commands and flags that etcdctl does not have.
 ADDED_COMMAND = re.compile(
-    r"^  (doctor +Diagnoses|usage +Shows what|rollback +Restores a key|backup +Manages the"
+    r"^  (doctor +Diagnoses|usage +Shows what|rollback +Undoes changes|backup +Manages the"
     r"| +--proxy-from-env\S*\s+connect"
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,

@@ -70,7 +70,7 @@ def test_a_large_deletion_is_one_row_and_its_command_undoes_only_that(scene):
     words = shlex.split(lines[-1])
     assert words[-1] == f"--revert={deleted}"
     scene.put(k0003="later")
-    scene.run(*words[1:], "--yes")
+    scene.run(*words[1:], "--yes", code=1)  # k0003 is a conflict
     assert scene.keys == before | {"k0003": "later"}
 
 
