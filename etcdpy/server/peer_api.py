@@ -130,6 +130,10 @@ class PeerApi:
         health = self.member.state.damage.health
         return Health.BEHIND if health is Health.HEALTHY and self.member.applied_index < index else health
 
+    def longest_stall_s(self) -> float:
+        """Return the length of this member's longest recent stall, or 0."""
+        return self._runtime.background.repair.stalls.longest_s(self.member.clock())
+
     def compare(self, question: Question, done: Respond) -> None:
         """Handle POST /etcdpy/compare. Call `done(status, body)`."""
         member = self.member

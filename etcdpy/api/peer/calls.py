@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
+from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, WITH_STALLS, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 from etcdpy.server.base.comparison_messages import COMPARE_PATH, Answer
 from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH, Health
+from etcdpy.server.base.peers import PeerHealth
 from etcdpy.server.base.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version
@@ -157,7 +158,7 @@ class PeerCalls(LeaderRequests):
         """Request /etcdpy/space from each peer. With `needs_size`, fall back to /metrics for the size."""
         self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
-    def fetch_health(self, index: int, done: Callable[[Mapping[int, Health | None]], None]) -> None:
+    def fetch_health(self, index: int, done: Callable[[Mapping[int, PeerHealth | None]], None]) -> None:
         """Request /etcdpy/damage from each peer."""
         ask = self._repair_request("GET", DAMAGE_PATH, index)
         self._spawn(
@@ -187,7 +188,7 @@ class PeerCalls(LeaderRequests):
             method,
             path=path,
             body=body,
-            headers=self._headers,
+            headers={**self._headers, WITH_STALLS: "1"},
             seconds=REPAIR_TIMEOUT_S,
         )
 
@@ -247,10 +248,13 @@ class PeerCalls(LeaderRequests):
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _parse_health(status: int, body: bytes) -> Health | None:
+def _parse_health(status: int, body: bytes) -> PeerHealth | None:
     if status == 404:
-        return Health.UNKNOWN
-    return Health.__members__.get(body.decode()) if status == 200 else None
+        return PeerHealth(Health.UNKNOWN)
+    name, _, stall_s = body.decode().partition(" ")
+    if status != 200 or name not in Health.__members__:
+        return None
+    return PeerHealth(Health[name], float(stall_s) if stall_s else None)
 
 
 async def try_urls(

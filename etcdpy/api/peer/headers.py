@@ -28,6 +28,8 @@ HISTORY_ID = "x-etcdpy-history-id"
 # Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
 ORIGIN = "x-etcdpy-origin"
 STRICT = ";strict"
+# Requests the length of recent stalls after a member's `Health`. Releases before 0.6.0 could not parse it.
+WITH_STALLS = "x-etcdpy-with-stalls"
 HISTORY_ID_MISMATCH = "history ID mismatch"
 
 # The version that etcd assumes if the header is missing. It is too old, so such a peer is refused.

@@ -23,6 +23,7 @@ from etcdpy.api.peer.headers import (
     RECORDS_PAGE,
     SERVER_FROM,
     SERVER_VERSION,
+    WITH_STALLS,
     check_request,
     identity_headers,
     lineage_of,
@@ -260,7 +261,8 @@ class PeerListener:
 
     async def _damage(self, request: Request) -> Response | None:
         _, index = await self._member_and_index(request)
-        return Response(200, self._local_member.health(index).name)
+        stall = f" {self._local_member.longest_stall_s():.3f}" if WITH_STALLS in request.headers else ""
+        return Response(200, self._local_member.health(index).name + stall)
 
     async def _repair(self, request: Request) -> Response | None:
         """Upload the database to the member's own URL, so that the caller of this route never gets data."""

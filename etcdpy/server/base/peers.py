@@ -46,6 +46,18 @@ class Connections(Protocol):
         """Return whether a member's port refuses connections and no connection to it is open."""
 
 
+@dataclass(frozen=True, slots=True)
+class PeerHealth:
+    """A peer's response to GET /etcdpy/damage.
+
+    Attributes:
+        stall_s: the length of its longest recent stall, or 0. None for etcd and releases before 0.6.0.
+    """
+
+    health: Health
+    stall_s: float | None = None
+
+
 class PeerRequests(Protocol):
     """Sends requests other than Raft messages to the other members."""
 
@@ -84,7 +96,7 @@ class PeerRequests(Protocol):
             needs_size: whether to fall back to `/metrics` for peers that do not serve reports.
         """
 
-    def fetch_health(self, index: int, done: Callable[[Mapping[int, Health | None]], None]) -> None:
+    def fetch_health(self, index: int, done: Callable[[Mapping[int, PeerHealth | None]], None]) -> None:
         """Call `done` with the state of each peer's database, or None for a peer that did not respond.
 
         A healthy peer that has not applied the entry at `index` is BEHIND.

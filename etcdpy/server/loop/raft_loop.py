@@ -23,6 +23,7 @@ from etcdpy.server.loop.committed_entries import CommittedEntries
 from etcdpy.server.loop.forwarded_proposals import ForwardedProposals
 from etcdpy.server.loop.leader_monitor import LeaderMonitor
 from etcdpy.server.loop.lost_proposals import LostProposals
+from etcdpy.server.repair.stalls import STALL_TIMEOUTS, extra_flush_s
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -49,9 +50,6 @@ OVERLOAD_BYTES: Final = 24 << 20
 # A follower drops incoming appends at this higher limit, because the leader has to send them again. A leader
 # that has stalled or halted holds back forwarded writes there, until another member leads.
 OVERLOAD_BYTES_OF_FOLLOWER: Final = 128 << 20
-# A flush has stalled when it has held back writes for this many election timeouts. One is enough at the
-# higher limit.
-STALL_TIMEOUTS: Final = 3
 # Work that blocks the event loop for longer than this is logged.
 BLOCKED_S: Final = 0.1
 
@@ -104,6 +102,9 @@ class RaftLoop:
         self._flushed_batches = 0  # the backend's count at the last tick
         self._watches_flush = False  # whether the last check has found a state that a later one must end
         self._held_ticks = 0  # for how long the running flush has held back writes
+        self._extra_ticks = 0  # by how much the size of that flush extends its deadline
+        self._flush_bytes = 0  # an estimate: the size of the entries that had queued up before it began
+        self._tick_s = tick_s
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
         self._held_messages: Sequence[Message] = ()
@@ -197,12 +198,18 @@ class RaftLoop:
         has_room = backend.lack_of_room is None
         is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
         if not is_same_flush and state.damage.applies_entries:
+            self._flush_bytes = committed.queued_bytes
             committed.queued_bytes = 0
         self._flushed_batches = backend.flushed_batches
         self._is_overloaded = has_room and (
             backend.open_operations > OVERLOAD_OPERATIONS or committed.queued_bytes > OVERLOAD_BYTES
         )
         is_holding = is_same_flush and (self._is_overloaded or committed.awaits_flush)
+        if is_holding and not self._held_ticks:
+            extra_s = extra_flush_s(backend.frozen_operations, self._flush_bytes)
+            self._extra_ticks = int(extra_s / self._tick_s)
+        elif self._held_ticks and not is_holding:
+            self._background.repair.stalls.end_flush()
         self._held_ticks = self._held_ticks + 1 if is_holding else 0
         self._check_stall(committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER)
         self._watches_flush = self._is_overloaded or is_same_flush or not state.damage.is_healthy
@@ -210,13 +217,23 @@ class RaftLoop:
     def _check_stall(self, is_full: bool) -> None:
         member = self._member
         damage = member.state.damage
-        if self._held_ticks >= (1 if is_full else STALL_TIMEOUTS) * member.config.election_ticks:
+        held_ticks = self._held_ticks
+        election_ticks = member.config.election_ticks
+        deadline_ticks = (1 if is_full else STALL_TIMEOUTS) * election_ticks + self._extra_ticks
+        is_stalled = held_ticks >= deadline_ticks
+        if 2 * held_ticks >= deadline_ticks:
+            self._background.repair.stalls.record(
+                member.clock(), held_ticks * self._tick_s, is_stalled=is_stalled
+            )
+        if is_stalled:
             if damage.maybe_move(Cause.STALL):
                 member_log.flush_stalled(member.log)
         elif damage.is_stalled:
             damage.move(Cause.FLUSHED)
             member_log.flush_resumed(member.log)
-        self._forwarded.is_blocked = is_full and member.is_leader and not damage.is_healthy
+        # The longer deadline of a large flush must not raise the limit on memory.
+        is_stuck = held_ticks >= election_ticks or not damage.is_healthy
+        self._forwarded.is_blocked = is_full and member.is_leader and is_stuck
 
     def _count_late_heartbeats(self, now: float) -> None:
         """Count heartbeats that were late because the process was paused or busy."""

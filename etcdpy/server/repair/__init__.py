@@ -4,6 +4,7 @@
     source_decisions  pure: may a database be requested, and from which peer?
     file_decisions    pure: may this database be installed, or this file deleted?
     hand_over         pure: does the leadership move to a healthier member?
+    stalls            the deadline of a flush, and the memory of recent stalls
     obstacles         the codes and texts that say why there is no repair
     damage_guard      what clients get from a member whose database is damaged
     failed_transfers  when to ask again, and what to tell the operator

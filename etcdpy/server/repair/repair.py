@@ -24,7 +24,7 @@ from etcdpy.server.repair.file_decisions import (
     decide_install,
     decide_old_file,
 )
-from etcdpy.server.repair.hand_over import HandOver, Leadership, decide_hand_over
+from etcdpy.server.repair.hand_over import HandOver, Leadership, Stall, decide_hand_over
 from etcdpy.server.repair.obstacles import NOT_COMPARED, Obstacle
 from etcdpy.server.repair.repair_log import RepairLog
 from etcdpy.server.repair.source_decisions import (
@@ -36,6 +36,7 @@ from etcdpy.server.repair.source_decisions import (
     decide_repair,
     explain_undamaged,
 )
+from etcdpy.server.repair.stalls import RecentStalls
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
 
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.agreement.standing import Standing
-    from etcdpy.server.base.peers import PeerRequests
+    from etcdpy.server.base.peers import PeerHealth, PeerRequests
     from etcdpy.server.base.platform import Platform
     from etcdpy.server.core.member import Member
 
@@ -88,6 +89,7 @@ class Repair:
         self._has_log = partial(wal.exists, wal_dir, files=platform.files)
         self._log = RepairLog(platform.files, wal_dir, platform.unix_ns)
         self.obstacle: Obstacle | None = None
+        self.stalls = RecentStalls()
         self._is_polling = False
         self.received: Snapshot | None = None
         self._source = 0
@@ -158,12 +160,12 @@ class Repair:
         if self._wanted is not None:
             self.obstacle, self._wanted, self._failures = None, None, FailedTransfers()
 
-    def _polled(self, reports: Mapping[int, Health | None]) -> None:
+    def _polled(self, reports: Mapping[int, PeerHealth | None]) -> None:
         member, damage = self._member, self._member.state.damage
         self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
         if member.is_stopped or damage.is_healthy or self.received is not None or self._wanted is None:
             return
-        health = {member_id: state for member_id, state in reports.items() if state is not None}
+        health = {member_id: one.health for member_id, one in reports.items() if one is not None}
         self._asked -= {member_id for member_id, state in health.items() if state is not Health.HEALTHY}
         fallback = decide_fallback(
             health.values(), self._wanted[0], member.clock(), is_outvoted=damage.is_outvoted
@@ -175,7 +177,8 @@ class Repair:
         elif fallback is Fallback.SELF:
             self._stop_pulling()
             damage.move(Cause.NO_HEALTHY_PEER)
-        self._maybe_hand_over(health)
+        stalls_s = {peer: one.stall_s for peer, one in reports.items() if one and one.stall_s is not None}
+        self._maybe_hand_over(health, stalls_s)
         if damage.is_found:
             self._repair(health)
         else:
@@ -186,7 +189,7 @@ class Repair:
             )
             self._report(obstacle)
 
-    def _maybe_hand_over(self, health: Mapping[int, Health]) -> None:
+    def _maybe_hand_over(self, health: Mapping[int, Health], stalls_s: Mapping[int, float]) -> None:
         member, node, own = self._member, self._member.node, self._member.state.damage.health
         raft = Leadership(
             is_leader=member.is_leader,
@@ -194,9 +197,11 @@ class Repair:
             voters=node.conf_state.voters,
             matched={member_id: one.match for member_id, one in node.status().progress_by_id.items()},
         )
-        decision = decide_hand_over(raft, own, health)
+        stall = Stall(held_s=self.stalls.held_s, hand_overs=self.stalls.hand_overs, peers_s=stalls_s)
+        decision = decide_hand_over(raft, own, health, stall)
         if isinstance(decision, HandOver):
             target = decision.target
+            self.stalls.has_handed_over = own is Health.STALLED
             member.log.warn(
                 "handing over the leadership", transferee=f"{target:x}", database=own.name.lower()
             )

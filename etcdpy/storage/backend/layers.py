@@ -174,6 +174,11 @@ class Layers:
         """Number of operations waiting for the next flush."""
         return self._open.operations
 
+    @property
+    def frozen_operations(self) -> int:
+        """Number of operations in the running flush."""
+        return self._frozen.operations
+
     # ---- checksums
 
     def unchecked_record(self, key: bytes) -> bytes | None:

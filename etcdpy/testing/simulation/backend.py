@@ -71,7 +71,7 @@ class MemoryBackend(Tables):
     lack_of_room: BackendError | None = None
     failure: BackendError | None = None
     path = Path("/member/snap/db")
-    open_operations = 0
+    open_operations = frozen_operations = 0
     flushed_batches = 0
 
     def __init__(

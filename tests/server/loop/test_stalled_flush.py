@@ -1,10 +1,12 @@
 """A member whose flush stalls limits the bytes that it accepts, says so, and hands over the leadership."""
 
 from contextlib import contextmanager
+from itertools import cycle
 from unittest.mock import patch
 
 import pytest
 
+from etcdpy.api.peer import calls
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.damage import Phase
 from etcdpy.server.base.errors import FlushStalled
@@ -163,3 +165,58 @@ def test_a_flush_that_waits_for_space_holds_nothing_back(cluster):
         results = put_slowly(cluster, leader)
         leader.member.state.backend.lack_of_room = VolumeFull("no space")
         assert_all_succeed(cluster, results)
+
+
+def stall_for(cluster, process, seconds):
+    """Let a flush hold back writes. Return whether it has counted as stalled."""
+    with (
+        stalled_flush(cluster, process),
+        patch.object(process.member.state.backend, "open_operations", 1 << 30),
+    ):
+        cluster.propose(cluster.others(process)[0], "put", pb.PutRequest(key=b"key"))
+        cluster.run_for(seconds)
+        is_stalled = process.member.state.damage.is_stalled
+    cluster.run_for(1)
+    return is_stalled
+
+
+def test_equally_slow_disks_cause_at_most_two_elections_in_five_minutes(cluster):
+    """The worst case: the members stall in turn, so the others always look healthy."""
+    term, end, turns = cluster.elect().node.term, cluster.clock.now + 300, cycle(cluster.processes)
+    while cluster.clock.now < end:
+        assert stall_for(cluster, cluster.elect(), 5)
+        assert stall_for(cluster, next(turns), 4)
+    leader = cluster.elect()
+    assert leader.node.term - term <= 2
+    stall_for(cluster, leader, 61)
+    assert cluster.elect() is not leader, "a disk that hangs is worse than a slow one"
+
+
+def test_the_back_off_ends_hand_overs_to_peers_that_report_no_stalls(cluster, monkeypatch):
+    monkeypatch.setattr(calls, "WITH_STALLS", "x-unknown")  # the requests and responses of 0.5.0
+    term = cluster.elect().node.term
+    for _ in range(5):
+        stall_for(cluster, cluster.elect(), 5)
+    assert 2 <= cluster.elect().node.term - term <= 3
+
+
+def test_a_voter_that_has_stalled_lately_is_passed_over(cluster):
+    leader = cluster.elect()
+    slow, fast = sorted(cluster.others(leader), key=lambda one: one.member.member_id)
+    stall_for(cluster, slow, 5)
+    stall_for(cluster, leader, 5)
+    assert cluster.elect() is fast
+
+
+def test_a_large_flush_stalls_later(cluster):
+    leader = cluster.elect()
+    leader.member.state.backend.frozen_operations = 300_000
+    assert [stall_for(cluster, leader, seconds) for seconds in (8, 10)] == [False, True]
+
+
+def test_a_large_flush_does_not_raise_the_limit_on_forwarded_writes(cluster):
+    leader = cluster.elect()
+    leader.member.state.backend.frozen_operations = 1 << 30
+    with stalled_flush(cluster, leader):
+        assert len(put_slowly(cluster, cluster.others(leader)[0])) < PUTS
+        assert leader.member.state.damage.is_healthy
