@@ -101,7 +101,27 @@ class Reconfiguration:
         except (ServerError, MembershipError) as refusal:
             done(Result(error=refusal))
         else:
-            self._member.propose_conf_change(change, partial(self._respond, response, done))
+            respond = partial(self._respond, response, done)
+            if change.type is ConfChangeType.ADD_LEARNER_NODE:
+                self._member.confirm_read(partial(self._propose_learner, change, respond))
+            else:
+                self._member.propose_conf_change(change, respond)
+
+    def _propose_learner(self, change: ConfChange, done: Done, error: Exception | None) -> None:
+        """Propose a learner if the current member list has a place for it.
+
+        A refused learner must stay out of the log. `--max-learners` is a local flag, so a member that replays
+        the entry with a higher limit would add the learner.
+        """
+        if error is not None:
+            done(Result(error=error))
+            return
+        try:
+            self._member.state.membership.check(change)
+        except MembershipError as refusal:
+            done(Result(error=refusal))
+        else:
+            self._member.propose_conf_change(change, done)
 
     def _respond(self, response: ChangeResponse, done: Done, result: Result) -> None:
         if result.error is None:

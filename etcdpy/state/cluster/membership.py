@@ -1,9 +1,10 @@
 """The replicated membership: members, removed ids, cluster version and downgrade.
 
-`check` runs when a configuration change is applied. Its result depends only on replicated state, so all
-members refuse the same changes, and Raft treats a refused change as a no-op. Checks that need local state,
-such as which members are connected, run on the member that proposes the change. `can_add_voter` and similar
-methods provide the part of those checks that needs only replicated state.
+`check` runs when a configuration change is applied. Its result depends only on replicated state and, as in
+etcd, on `--max-learners`. So members with equal flags refuse the same changes, and Raft treats a refused
+change as a no-op. Checks that need local state, such as which members are connected, run on the member that
+proposes the change. `can_add_voter` and similar methods provide the part of those that needs only
+replicated state.
 
 Changes are written to the buckets `members`, `members_removed` and `cluster`, in the same backend batch as
 the entry that is being applied.

@@ -1,4 +1,4 @@
-"""Checks before a membership change with `--strict-reconfig-check`."""
+"""Checks before a membership change is proposed."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.errors import Unhealthy
 from etcdpy.server.requests.membership_changes import CONNECTED_S, Reconfiguration
+from etcdpy.state.cluster.membership import PeerUrlExists, TooManyLearners
+from tests.server.three_members import ThreeMembers
 
 NOW = 100.0
 
@@ -19,13 +21,14 @@ class Cluster:
 
     def __init__(self, voters: int, *since: float | None, strict: bool = True) -> None:
         members = [SimpleNamespace(id=number, name="n") for number in range(1, voters + 1)]
-        membership = SimpleNamespace(voters=members, can_add_voter=lambda: True)
+        membership = SimpleNamespace(voters=members, can_add_voter=lambda: True, check=lambda _: None)
         self.proposed = 0
         member: Any = SimpleNamespace(
             member_id=1,
             clock=lambda: NOW,
             config=SimpleNamespace(strict_reconfig_check=strict),
             state=SimpleNamespace(membership=membership),
+            confirm_read=lambda done: done(None),
             propose_conf_change=self._propose,
         )
         connections: Any = SimpleNamespace(active_since=dict(enumerate(since, 2)).get)
@@ -53,3 +56,33 @@ def test_no_member_is_added_if_the_quorum_could_be_lost(is_learner: bool) -> Non
     assert not Cluster(5, long_ago, long_ago, long_ago, None).refuses_to_add(is_learner=is_learner)
     assert Cluster(2, None).refuses_to_add(is_learner=is_learner)
     assert not Cluster(1).refuses_to_add(is_learner=is_learner)
+
+
+@pytest.mark.patches  # the simulator replaces the disk
+def test_a_refused_learner_stays_out_of_the_log_also_through_a_lagging_member() -> None:
+    cluster = ThreeMembers(strict_reconfig_check=False, max_learners=1)
+    leader = cluster.elect()
+    lagging = cluster.others(leader)[0]
+
+    def change(process: Any, request: Any) -> Any:
+        results: list[Any] = []
+        process.api.change_members(request, results.append)
+        cluster.is_held = lambda message: process is leader and message.to == lagging.member.member_id
+        cluster.run_until(lambda: bool(results))
+        return results[0]
+
+    def add(process: Any, host: int) -> Any:
+        return change(process, pb.MemberAddRequest(peerURLs=[f"http://10.0.1.{host}:2380"], isLearner=True))
+
+    cluster.run_for(5)  # until the members have published themselves and the version
+    added = add(leader, 1).response.member
+    cluster.run_for(1)  # the id of a new member depends on the second
+    last_index = leader.node.last_index
+    assert not lagging.member.state.membership.learners
+    assert isinstance(add(lagging, 2).error, TooManyLearners)
+    assert isinstance(add(lagging, 1).error, PeerUrlExists)
+    assert leader.node.last_index == last_index
+
+    change(leader, pb.MemberRemoveRequest(ID=added.ID))
+    assert lagging.member.state.membership.learners
+    assert add(lagging, 2).error is None
