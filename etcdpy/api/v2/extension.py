@@ -52,6 +52,10 @@ class V2Extension(Extension):
         self._sync_at = 0.0
         membership.observer = self
 
+    @property
+    def has_data(self) -> bool:
+        return any(directory.children for directory in self.store.directories)
+
     def apply(self, request: Request) -> Result:
         try:
             return V2Result(apply_request(self.store, request))

@@ -37,6 +37,11 @@ class Extension:
     ) -> None:
         self._membership = membership
 
+    @property
+    def has_data(self) -> bool:
+        """Whether clients have stored anything in the extension."""
+        return False
+
     def apply(self, request: Request) -> Result:
         """Apply a request from the log. All members must get the same data and the same result."""
         return Result(error=NotSupported(request.Method))

@@ -66,7 +66,9 @@ def mark_pending(config: Config) -> None:
 
 def is_pending(member: Member) -> bool:
     """Return whether `initial_root_password` applies. A founder that starts late may find a used cluster."""
-    return os.path.exists(_marker(member.config)) and member.state.store.revision <= REVISION_UNUSED
+    state = member.state
+    is_used = state.store.revision > REVISION_UNUSED or len(state.lessor) > 0 or state.extension.has_data
+    return os.path.exists(_marker(member.config)) and not is_used
 
 
 def finish(config: Config) -> None:

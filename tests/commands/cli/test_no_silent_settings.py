@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from etcdpy import embed
+from etcdpy.api.callbacks import result_of
+from etcdpy.api.v2.extension import encode_entry
 from etcdpy.commands import cli
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.state.cluster import Url
 from tests.commands.cli.test_container import propose
 from tests.support.inprocess import configurations, run
@@ -116,12 +120,27 @@ def test_interrupted_first_start_ends_with_authentication(tmp_path):
     run(scenario())
 
 
-def test_late_founder_locks_nobody_out(tmp_path):
+async def put_v2_key(server):
+    encode = partial(encode_entry, Request(Method="PUT", Path="/1/a", Val="b"))
+    assert (await result_of(partial(server.member.propose_entry, encode))).error is None
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        pytest.param(lambda server: propose(server, "put", pb.PutRequest(key=b"a")), id="key"),
+        pytest.param(
+            lambda server: propose(server, "lease_grant", pb.LeaseGrantRequest(ID=1, TTL=600)), id="lease"
+        ),
+        pytest.param(put_v2_key, id="v2 key"),
+    ],
+)
+def test_late_founder_locks_nobody_out(tmp_path, use):
     async def scenario():
         *early, late = configurations(tmp_path, 3, bcrypt_cost=4)
         servers = await asyncio.gather(*(embed.start(config, Logger.silent()) for config in early))
         try:
-            await propose(servers[0], "put", pb.PutRequest(key=b"a"))
+            await use(servers[0])
             needs_login, warnings = await start_once(late, initial_root_password="secret")
             assert (needs_login, OPEN in warnings) == (False, True)
         finally:
