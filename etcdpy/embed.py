@@ -619,7 +619,9 @@ def _may_be_damage(error: Exception) -> bool:
     """Whether a damaged database could have caused the error that has stopped the member."""
     if isinstance(error, BackendError):
         return isinstance(error, BackendCorrupt)
-    return not isinstance(error, PermanentlyRemoved | UnreadableEntry | WalError | OSError | MemoryError)
+    return not isinstance(
+        error, PermanentlyRemoved | BootstrapError | UnreadableEntry | WalError | OSError | MemoryError
+    )
 
 
 async def _run(

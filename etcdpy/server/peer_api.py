@@ -22,8 +22,10 @@ from etcdpy.server.base.damage import REPAIR_CONTEXT, Health
 from etcdpy.server.base.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.report.status import versions_json
 from etcdpy.server.requests.membership_changes import NOT_READY
+from etcdpy.server.startup.advice import missed_restore
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.auth import NO_USER, AuthError
+from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
 from etcdpy.state.lease import LeaseNotFound
@@ -177,6 +179,13 @@ class PeerApi:
         """
         if not self.is_removed(self.member_id):
             self.member.on_failure(PermanentlyRemoved())
+
+    def stop_beside_restore(self, peer_urls: str) -> None:
+        """Stop this empty founder, because a peer has reported an origin. Raft gets no further input."""
+        config = self.member.config
+        peer = f"its peer at {peer_urls}" if peer_urls else "a peer"
+        error = BootstrapError(missed_restore(config.data_dir, config.wal_dir, peer))
+        self.member.fail("refusing to bootstrap beside a restored member", error)
 
     # Requests that any member handles.
 

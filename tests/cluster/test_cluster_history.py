@@ -83,6 +83,7 @@ def test_an_old_volume_is_refused_after_the_cluster_was_bootstrapped_again(candi
         cluster.flags = ("--force-new-cluster",)
         cluster.start_member(first)
         assert history_id(first) == old_id
+        eventually(lambda: "restart all clients" in first.log_path.read_text())
         with Client(first.endpoint) as client:
             assert [pair.key for pair in client.range(b"a", range_end=b"z").kvs] == [
                 b"old0",
@@ -91,10 +92,10 @@ def test_an_old_volume_is_refused_after_the_cluster_was_bootstrapped_again(candi
             ]
 
 
-def restore(cluster, member, file):
+def restore(cluster, member, file, *more):
     names = ("--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer-urls=")
     flags = [flag for flag in cluster._arguments(member) if flag.startswith(names)]
-    command = [Path(sys.executable).with_name("etcdpyutl"), "snapshot", "restore", str(file), *flags]
+    command = [Path(sys.executable).with_name("etcdpyutl"), "snapshot", "restore", str(file), *flags, *more]
     subprocess.run(command, check=True, capture_output=True, timeout=60)
 
 

@@ -93,6 +93,11 @@ def lineage_of(headers: Mapping[str, str], cluster_id: int) -> Lineage:
     return Lineage(parse_id(headers.get(HISTORY_ID, "")) or NO_HISTORY_ID, parse_id(origin), bool(strict))
 
 
+def has_origin(headers: Mapping[str, str]) -> bool:
+    """Return whether the sender's data comes from a restore, whatever its cluster id is."""
+    return bool(parse_id(headers.get(ORIGIN, "").removesuffix(STRICT)))
+
+
 def parse_id(text: str) -> int | None:
     """Parse a hexadecimal member or cluster id. Return None if the text is invalid."""
     if not re.fullmatch(r"[0-9a-fA-F]{1,16}", text):

@@ -129,7 +129,11 @@ class PeerListener:
             return error_response(refused.status, refused.text, headers)
 
     def _check_history_id(self, request: Request) -> None:
-        if self._local_member.history_id.refuses(self._lineage_of(request)):
+        history_id, lineage = self._local_member.history_id, self._lineage_of(request)
+        if lineage.origin and history_id.is_empty_founder:
+            self._local_member.stop_beside_restore(request.headers.get(PEER_URLS, ""))
+            raise Refused(412, HISTORY_ID_MISMATCH)
+        if history_id.refuses(lineage):
             raise Refused(412, HISTORY_ID_MISMATCH)
 
     def _lineage_of(self, request: Request) -> Lineage:

@@ -20,6 +20,7 @@ from etcdpy.api.peer.headers import (
     RAFT_TO,
     RECORDS_PAGE,
     SERVER_VERSION,
+    has_origin,
     lineage_of,
     major_minor,
 )
@@ -324,6 +325,10 @@ class RemoteMember:
     # The history id and the origin.
 
     def _check_response(self, headers: Mapping[str, str]) -> bool:
+        # A restore can change the cluster id. This peer is at the URL of one of our members all the same.
+        if self._local_member.history_id.is_empty_founder and has_origin(headers):
+            self._local_member.stop_beside_restore(",".join(self.urls))
+            return False
         return self.check_history_id(lineage_of(headers, self._local_member.cluster_id))
 
     def check_history_id(self, lineage: Lineage) -> bool:

@@ -71,6 +71,7 @@ class HistoryId:
         self.on_learned: Callable[[], None] = lambda: None
         self._peers: dict[int, Lineage] = {}
         self._has_request = False  # whether the log had one at startup
+        self._has_bootstrap = False  # whether the log began with the initial members at startup
         self._restored_voters = 0  # the size of the restored cluster, if the log starts at a restore
         self._has_own_origin = False  # whether the origin is the digest of this member's database
         self._predecessors: set[int] = set()  # see `_find_predecessors`
@@ -89,6 +90,14 @@ class HistoryId:
         return Lineage(self.value, None if self._is_unused and not origin else origin, is_strict)
 
     @property
+    def is_empty_founder(self) -> bool:
+        """Whether the log starts at a bootstrap, and no request or snapshot has followed.
+
+        A restore writes the same entries. So Raft would never send the restored data to such a member.
+        """
+        return self._has_bootstrap and self._is_unused and not self._origin.value
+
+    @property
     def _is_unused(self) -> bool:
         return self.is_deriving and not self.value and not self._has_request
 
@@ -105,14 +114,18 @@ class HistoryId:
         if first is None or _digest(first) != self.value:
             self._id.discard()
 
-    def verify_origin(self, restored_voters: int, of_database: int | None) -> None:
+    def verify_origin(
+        self, restored_voters: int, of_database: int | None, *, has_entries: bool = False
+    ) -> None:
         """Correct the stored origin. Call this after `verify`.
 
         Args:
             restored_voters: the number of voters at the restore, or 0 if the log starts at a bootstrap.
             of_database: the origin that a restore has noted in the database, or `NO_ORIGIN`. None if the
                 database cannot be read.
+            has_entries: False for a member that joins, and has received nothing yet.
         """
+        self._has_bootstrap = has_entries and not restored_voters
         self._restored_voters = restored_voters
         if of_database:
             self._origin.learn(of_database)

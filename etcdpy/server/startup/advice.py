@@ -47,6 +47,18 @@ def way_out(
     return f"No other member can replace this data: {rescue}" if is_alone else _REPLACE.capitalize()
 
 
+def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
+    """Return the error of an empty member that has met a restored one."""
+    own = data_dir.absolute() / "member"
+    files = f"{own} and the files in {wal_dir}" if wal_dir else str(own)
+    return (
+        f"this member has started without data, but {peer} has restored data, which empty members would "
+        f"outvote. If this member was restored too, correct its --data-dir. Otherwise move {files} away. "
+        "Then either restore the same backup here, if that restore's --initial-cluster lists this member, or "
+        "start this member with --join and the client URLs of the restored members, which need a quorum"
+    )
+
+
 def with_way_out(text: str, data_dir: Path, wal_dir: Path | None) -> str:
     """Append the advice for a cluster of unknown size to an error's text, unless the text has advice."""
     if _SALVAGE in text or _REPLACE in text.lower():

@@ -39,7 +39,7 @@ from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.advice import way_out
-from etcdpy.server.startup.force_flag import FORCED_NAME, ForceFlag
+from etcdpy.server.startup.force_flag import FORCED_NAME, RESTART_CLIENTS, REUSED_REVISIONS, ForceFlag
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.state.auth import AuthStore
 from etcdpy.state.cluster.bootstrap import Cluster, initial_conf_changes
@@ -282,6 +282,7 @@ def _open_parts(
     if config.force_new_cluster and not is_new:
         _force_new_cluster(config, identity, state, wal_log, recovered)
         log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
+        log.warn(REUSED_REVISIONS, remedy=RESTART_CLIENTS)
         wal_log.close()
         snapshot, wal_log, recovered = _open_log(config, log, files, limits, snapshot_files)
         opened.callback(wal_log.close)
@@ -404,7 +405,7 @@ def _open_history_id(
 
     history_id.verify(entries())
     restored_voters = 0 if snapshot is None else len(snapshot.metadata.conf_state.voters)
-    history_id.verify_origin(restored_voters, _origin_of(backend))
+    history_id.verify_origin(restored_voters, _origin_of(backend), has_entries=bool(recovered.encoded))
     for entry in entries():
         if entry.index > backend.consistent_index or is_request(entry):
             break

@@ -23,6 +23,15 @@ FORCED_NAME = "forced"
 ONCE_NAME = "force-new-cluster.once"
 WARNING_INTERVAL_S = 60.0
 
+REUSED_REVISIONS = (
+    "--force-new-cluster reuses the revisions of any writes that this member has missed, so watches can miss "
+    "new writes without an error"
+)
+RESTART_CLIENTS = (
+    "restart all clients, including Kubernetes' API servers and controllers. Or stop this member and run "
+    "`etcdpyutl recover DATA-DIR --data-dir=NEW`, which makes them read all keys again"
+)
+
 
 def is_repeated(config: Config, files: wal.Files, wal_dir: Path) -> bool:
     """Return whether the flag is set now and was also set at the previous startup."""

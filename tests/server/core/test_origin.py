@@ -127,3 +127,23 @@ def test_only_a_member_restored_without_an_origin_adopts_that_of_its_peer(disk, 
     assert not history_id.lineage.is_strict
     history_id.derive([FIRST])
     assert history_id.refuses(RESTORED) != is_adopted
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "log", "applied", "is_empty"),
+    [
+        pytest.param(None, [ADDED], (0, 0), True, id="at its first start"),
+        pytest.param(None, [ADDED, ELECTED], (2, 2), True, id="restarted after an election"),
+        pytest.param(None, [ADDED, ELECTED, FIRST], (0, 0), False, id="with a request"),
+        pytest.param(None, [ADDED], (9, 2), False, id="with a database that is ahead of the log"),
+        pytest.param(None, [], (0, 0), False, id="joining"),
+        pytest.param(AT_RESTORE, [ELECTED], AT_RESTORE, False, id="restored by etcdutl"),
+        pytest.param((50, 2), [], (50, 2), False, id="with a snapshot"),
+    ],
+)
+def test_which_member_is_an_empty_founder(disk, snapshot, log, applied, is_empty):
+    first, second = (recover(disk, snapshot, log, applied) for _ in range(2))
+    assert first.is_empty_founder == is_empty
+    first.derive([FIRST])
+    second.snapshot_installed(60)
+    assert (first.is_empty_founder, second.is_empty_founder) == (False, False)
