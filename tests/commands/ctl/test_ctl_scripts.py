@@ -78,7 +78,9 @@ def apply_disturbed(scene, statement, setup=""):
     ("setup", "statement", "code", "written"),
     [
         ("", "send('SIGHUP', 'SIGHUP', 'SIGTERM')", 5, OPERATIONS),
-        ("signal.signal(signal.SIGHUP, signal.SIG_IGN)", "send('SIGHUP')", 0, 20),
+        pytest.param(
+            "signal.signal(signal.SIGHUP, signal.SIG_IGN)", "send('SIGHUP')", 0, 20, marks=pytest.mark.slow
+        ),
         ("", "close(1)", 1, 20),
         ("", "close(2); print('a warning', file=sys.stderr)", 0, 20),
     ],
@@ -99,6 +101,17 @@ def test_a_pipe_that_closes_during_the_preview_is_reported(scene):
     assert "broken pipe. Nothing was changed" in done.stderr
 
 
+@pytest.mark.slow
+def test_edit_prints_its_undo_command_after_a_closed_pipe(scene):
+    scene.put(k="old")
+    flags = (f"--endpoints={scene.endpoint}", *PATIENT, ROOT, "edit", f"{scene.prefix}k")
+    environment = clean_environment(VISUAL="""sh -c 'printf new > "$0"'""")
+    command = (sys.executable, "-c", DISTURBED, "close(1)", "", *flags)
+    done = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
+    assert (done.returncode, scene.keys, "--revert" in done.stderr) == (1, {"k": "new"}, True), done.stderr
+
+
+@pytest.mark.slow
 def test_a_repeated_signal_ends_the_run_with_an_unknown_outcome(scene):
     done = apply_disturbed(scene, "send('SIGTERM', 'SIGTERM')")
     assert (done.returncode, "outcome is unknown" in done.stderr) == (-signal.SIGTERM, True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from contextlib import closing, redirect_stdout
+from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -15,6 +15,7 @@ from etcdpy.commands.commandline.errors import (
     CommandError,
     check_argument_count,
 )
+from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, open_writing_client
 from etcdpy.commands.ctl.changes.suggestions import revert_command
@@ -22,7 +23,7 @@ from etcdpy.commands.ctl.client import go_error_text
 from etcdpy.commands.ctl.edit.draft import Draft
 from etcdpy.commands.ctl.edit.editor import find_editor, recorded_signals, run_editor
 from etcdpy.commands.ctl.files.output import as_text
-from etcdpy.commands.ctl.printer import Output
+from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
@@ -50,8 +51,7 @@ def edit(arguments: Sequence[str], options: Options) -> None:
     """Change the value of a key in an editor."""
     check_argument_count(arguments, 1, "edit command needs one argument: a key")
     editor = find_editor()
-    with redirect_stdout(sys.stderr):  # keeps the password prompt out of the JSON
-        client = open_writing_client(options)
+    client = open_writing_client(options)
     with closing(client):
         pair = _read(client, text_bytes(arguments[0]))
         may_use_output = client.printer.format != "json" and sys.stdout.isatty()
@@ -141,7 +141,12 @@ def _report(client: CommandClient, pair: KeyValue, outcome: _Outcome, kept: Path
         "revert_command": undo,
         "file": None if kept is None else str(kept),
     }
-    client.printer.show(Output(simple=lambda: text, json=lambda: result))
+    try:
+        write(json_text(result) + "\n" if client.printer.format == "json" else text, may_exit=False)
+    except CommandError:
+        sys.stderr.write(text)  # after a closed pipe, the user must still learn what has happened
+        if not outcome.code:
+            raise
     if outcome.code:
         where = "" if kept is None else f".\nYour text is kept in {kept}"
         raise CommandError(outcome.message + where, outcome.code)
