@@ -7,6 +7,7 @@ write a new log that starts at the applied index of the database.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -96,6 +97,21 @@ def read_member(layout: Layout) -> StoppedMember:
     recovered = _read_log(layout, snapshot)
     if snapshot is None and (snapshot := restored_snapshot(recovered)) is not None:
         recovered = _read_log(layout, snapshot)
+    return _member_of(snapshot, recovered)
+
+
+def read_member_quickly(layout: Layout) -> StoppedMember:
+    """Like `read_member`, but usually without reading the segments before the raft snapshot."""
+    for path in sorted(layout.snap_dir.glob("*-*.snap"))[-1:]:
+        with suppress(wal.WalError, OSError):
+            snapshot = read_snapshot(wal.RealFiles(), path)
+            member = _member_of(snapshot, _read_log(layout, snapshot))
+            if member.hard_state.commit >= member.snapshot_index:
+                return member
+    return read_member(layout)
+
+
+def _member_of(snapshot: WireSnapshot | None, recovered: wal.Recovered) -> StoppedMember:
     metadata = Metadata.FromString(recovered.metadata)
     state = recovered.hard_state
     return StoppedMember(

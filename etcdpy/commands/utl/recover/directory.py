@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -100,23 +100,26 @@ class DirectorySource(Source):
         )
 
     def read_entries(self, windows: Sequence[range]) -> Mapping[int, Fingerprint]:
-        if self._log_damage:
-            log = self._salvaged_log
-            return member_log.fingerprints(
-                entry for window in windows for entry in log.entries(window.start - 1, window.stop - 1)
-            )
         end = self._snapshot_index + 1
         wanted = {index for window in windows for index in range(window.start, min(window.stop, end))}
-        return member_log.read_committed(self._layout, wanted) if wanted else {}
+        if not self._log_damage:
+            with suppress(wal.WalError, DecodeError):  # an old segment is damaged, which `verified` reports
+                return member_log.read_committed(self._layout, wanted) if wanted else {}
+        log = self._salvaged_log
+        return member_log.fingerprints(
+            entry for window in windows for entry in log.entries(window.start - 1, window.stop - 1)
+        )
 
     def verified(self) -> Facts:
         if self.facts.damage or self.facts.is_verified:
             return self.facts
         report = verify.Report()
         try:
+            with Progress("Checking the log", in_bytes=False):
+                wal.snapshot_records(self._layout.wal_dir)  # reads all segments
             verify.check_database(self._database, report)
-        except _DATABASE_DAMAGE as error:
-            report.add(error)
+        except (wal.WalError, *_DATABASE_DAMAGE) as error:
+            report.add(_without_advice(error))
         return replace(self.facts, damage=next((one.reason for one in report.findings), ""), is_verified=True)
 
     def build(self, target: Target) -> int:
@@ -133,7 +136,7 @@ class DirectorySource(Source):
         try:
             return member_log.read_intact_tail(self._layout)
         except (CommandError, wal.WalError, DecodeError) as error:
-            self._log_damage = str(error).partition(". ")[0]  # the rest is advice
+            self._log_damage = _without_advice(error)
         return member_log.read_damaged_tail(self._salvaged_log)
 
     def _read_head(self, snapshot_index: int) -> _Head:
@@ -170,6 +173,10 @@ class DirectorySource(Source):
             if index <= tail.committed or one.term >= head.term
         }
         return kept | {head.applied: Fingerprint(head.term)}
+
+
+def _without_advice(error: Exception) -> str:
+    return str(error).partition(". ")[0]
 
 
 def _read_intact_head(path: Path) -> _Head:

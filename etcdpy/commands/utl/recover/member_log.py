@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.commands.utl.recover.facts import COMPARED_ENTRIES, Fingerprint
-from etcdpy.commands.utl.stopped_member import MemoryBuckets, read_member, replay_into
+from etcdpy.commands.utl.stopped_member import MemoryBuckets, read_member_quickly, replay_into
 from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.wire.entry_head import read_entry_head
 from etcdpy.raft.errors import RaftError
@@ -46,7 +46,7 @@ class Tail:
 
 def read_intact_tail(layout: Layout) -> Tail:
     """Read the entries after the raft snapshot, as a start does. Raises the errors of `read_member`."""
-    member = read_member(layout)
+    member = read_member_quickly(layout)
     return Tail(
         member.identity,
         _members(member.snapshot, member.entries),
