@@ -1,6 +1,7 @@
 """`deploy/compose/restore.sh` with directories for volumes. tests/docker runs it on a real engine."""
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import Client
+from tests.commands.utl.salvaging import append, copy, put
 from tests.deploy.manifests import DEPLOY
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import PATIENT
@@ -19,7 +21,7 @@ SNAPSHOT = "--snapshot=backup.db"
 # Stands in for Compose. `run` runs the command in the directory of the member.
 DOCKER = """#!/bin/sh
 case $2 in
-    config) printf '  ETCD_NAME: %s\\n' m1 m2 m3 ;;
+    config) printf '  ETCD_NAME: %s\\n  source: volume\\n  target: /var/lib/etcd\\n' m1 m2 m3 ;;
     down) rm -r m1 m2 m3 ;;
     run)
         until [ -d "$1" ]; do
@@ -41,7 +43,7 @@ def project(tmp_path):
     (project / "docker").write_text(DOCKER)
     (project / "docker").chmod(0o755)
     script = (DEPLOY / "compose/restore.sh").read_text()
-    (project / "restore.sh").write_text(script.replace("/opt/etcdpy/bin/", ""))
+    (project / "restore.sh").write_text(script.replace("/opt/etcdpy/bin/", "").replace("/mnt/", "../"))
     return project
 
 
@@ -58,6 +60,7 @@ def write_archive(stage, project, *, has_login=False):
     snapshot = str(project / "backup.db")
     assert stage.ctl("snapshot", "save", snapshot, f"--endpoints={server.endpoint}", *login)[0] == 0
     server.stop()
+    return server
 
 
 def restore(project, *flags, source="--timeline=latest", **variables):
@@ -112,3 +115,28 @@ def test_secure_cluster_accepts_data_with_authentication(own_stage, project):  #
     for source in ("--timeline=latest", SNAPSHOT):
         done = restore(project, source=source, ETCD_ROOT_PASSWORD_FILE="secret")
         assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.slow
+def test_recovery_takes_the_newest_volume_also_after_an_interruption(own_stage, project):  # noqa: F811
+    server = write_archive(own_stage, project)
+    for member in ("m2", "m3"):
+        shutil.rmtree(project / member)
+        copy(server.data_directory, project / member)
+    append(project / "m2", [put(b"newest", b"write")])
+    before = listing(project)
+    for flags, chosen in (
+        ([SNAPSHOT], "../m2/member"),
+        (["--without=m2", "--without=archive"], "../m3/member: it is the only source"),
+        (["--choose=../m3/member"], "../m3/member"),
+    ):
+        refused = restore(project, *flags, source="--recover", ETCD_ROOT_PASSWORD_FILE="secret")
+        assert f"The choice is {chosen}" in refused.stdout, refused.stderr
+        assert "has no authentication" in refused.stderr
+        assert listing(project) == before
+
+    (project / "m1/member.restored").mkdir()
+    (project / "m2/member").rename(project / "m2/member.before")
+    done = restore(project, source="--recover")
+    assert "The choice is ../m2/member.before" in done.stdout, done.stderr
+    assert listing(project) == [["archive", "member", "member.before"], *[["member.before"]] * 2]

@@ -1,0 +1,85 @@
+# Recovers the cluster of ../kubernetes/etcd.yaml from the data in its claims and from its continuous backup.
+# docs/operate/lost-quorum.md has the steps; the StatefulSet must be scaled to 0.
+#
+# List each claim that exists under `volumeMounts` and `volumes`. The one with the lowest number gets the new member.
+# Each keeps its old data as data.before-TIME.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: etcd-recover
+  namespace: etcd
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 2379
+        runAsGroup: 2379
+        fsGroup: 2379
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+      - name: recover
+        image: etcdpy
+        imagePullPolicy: IfNotPresent
+        # Old data is called data.moving-TIME until the new member is in place, so an interrupted job can be repeated.
+        command:
+        - sh
+        - -euc
+        - |
+          cd /claims
+          for claim in etcd-*/; do name=${claim%/}; break; done
+          for data in etcd-*/data etcd-*/data.moving-*; do
+            if [ -e "$data/member/wal" ] || [ -e "$data/member/snap/db" ]; then set -- "$@" "$data"; fi
+          done
+          case ${ETCD_BACKUP_URL:-none} in none) ;; *) set -- "$@" "$ETCD_BACKUP_URL"; esac
+          if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
+          rm -rf "$name/recovered"
+          TMPDIR=$PWD/$name etcdpyutl recover "$@" --data-dir="$name/recovered" --name="$name" \
+            --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380"
+          [ -d "$name/recovered" ] || { echo "The job fails on purpose, because nothing was recovered."; exit 1; }
+          now=`date +%Y%m%d-%H%M%S`
+          for data in etcd-*/data; do
+            if [ -e "$data" ]; then mv "$data" "$data.moving-$now"; fi
+          done
+          sync etcd-*/
+          mv "$name/recovered" "$name/data"
+          sync "$name"
+          for data in etcd-*/data.moving-*; do
+            if [ -e "$data" ]; then mv "$data" "${data%.moving-*}.before-${data##*.moving-}"; fi
+          done
+          sync etcd-*/
+          echo "This job has moved the data of its claims. Empty any other claims, and scale the StatefulSet up."
+        - recover
+        # Further arguments of `etcdpyutl recover`, such as --dry-run, --choose=etcd-1/data or the snapshot etcd-0/backup.db
+        args: [--timeline=latest]
+        envFrom:
+        - secretRef:
+            name: etcd-backup
+            optional: true
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+        volumeMounts:
+        - {name: etcd-0, mountPath: /claims/etcd-0}
+        - {name: etcd-1, mountPath: /claims/etcd-1}
+        - {name: etcd-2, mountPath: /claims/etcd-2}
+        - name: identity
+          mountPath: /etc/etcd
+          readOnly: true
+      volumes:
+      - {name: etcd-0, persistentVolumeClaim: {claimName: data-etcd-0}}
+      - {name: etcd-1, persistentVolumeClaim: {claimName: data-etcd-1}}
+      - {name: etcd-2, persistentVolumeClaim: {claimName: data-etcd-2}}
+      - name: identity
+        secret:
+          secretName: etcd-backup-identity
+          optional: true
+          defaultMode: 0440
