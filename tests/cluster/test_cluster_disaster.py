@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.support.application import Application
 from tests.support.client import Client
 from tests.support.programs import reference_program
 from tests.support.quorum import MixedCluster
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 
 def test_force_new_cluster_creates_a_cluster_of_one_member(candidate: Kind, tmp_path: Path) -> None:
-    with MixedCluster(tmp_path, [candidate] * 3) as cluster:
+    with MixedCluster(tmp_path, [candidate] * 3) as cluster, Application(cluster.endpoints) as application:
         survivor, *lost = cluster.members
         with Client(survivor.endpoint) as client:
             client.put(b"kept", b"1")
@@ -43,6 +44,7 @@ def test_force_new_cluster_creates_a_cluster_of_one_member(candidate: Kind, tmp_
         cluster.join(newcomer)
         with Client(newcomer.endpoint) as client:
             assert client.range(b"more").kvs[0].value == b"2"
+        application.check()  # the survivor had every write, so the client needs no restart
         assert lost[0].process is None
 
 

@@ -39,8 +39,14 @@ def path_with_programs() -> str:
 
 
 @contextlib.contextmanager
-def running_control_plane(directory: Path) -> Iterator[str]:
-    """Write `directory/kubeconfig`, and yield a URL at which the API needs no credentials."""
+def running_control_plane(
+    directory: Path, store: str = "", controllers: str = "statefulset"
+) -> Iterator[str]:
+    """Write `directory/kubeconfig`, and yield a URL at which the API needs no credentials.
+
+    Args:
+        store: the client URLs of a running cluster. By default, a member is started.
+    """
     client, peer, secure, proxy = free_ports(4)
     authority = Authority(directory / "control-plane")
     identity = authority.member()
@@ -53,7 +59,7 @@ def running_control_plane(directory: Path) -> Iterator[str]:
         "current-context": "test",
     }
     (directory / "kubeconfig").write_text(json.dumps(kubeconfig))
-    store, url = f"http://127.0.0.1:{client}", f"http://127.0.0.1:{proxy}"
+    url = f"http://127.0.0.1:{proxy}"
     with contextlib.ExitStack() as stack:
 
         def start(*command: str) -> None:
@@ -61,12 +67,14 @@ def running_control_plane(directory: Path) -> Iterator[str]:
             process = stack.enter_context(subprocess.Popen(command, cwd=directory, stdout=log, stderr=log))
             stack.callback(process.kill)
 
-        start(
-            *etcdpy_command(),
-            f"--listen-client-urls={store}",
-            f"--advertise-client-urls={store}",
-            f"--listen-peer-urls=http://127.0.0.1:{peer}",
-        )
+        if not store:
+            store = f"http://127.0.0.1:{client}"
+            start(
+                *etcdpy_command(),
+                f"--listen-client-urls={store}",
+                f"--advertise-client-urls={store}",
+                f"--listen-peer-urls=http://127.0.0.1:{peer}",
+            )
         start(
             *("kube-apiserver", f"--etcd-servers={store}", "--token-auth-file=tokens"),
             *("--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--secure-port={secure}"),
@@ -79,7 +87,7 @@ def running_control_plane(directory: Path) -> Iterator[str]:
         start("kubectl", "--kubeconfig=kubeconfig", "proxy", f"--port={proxy}")
         eventually(lambda: call(f"{url}/api/v1/namespaces/default"), 60)
         start(
-            *("kube-controller-manager", "--kubeconfig=kubeconfig", "--controllers=statefulset"),
+            *("kube-controller-manager", "--kubeconfig=kubeconfig", f"--controllers={controllers}"),
             *("--leader-elect=false", "--secure-port=0"),
         )
         yield url

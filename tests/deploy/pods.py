@@ -57,6 +57,7 @@ class Pod:
         self._replacements = {
             "0.0.0.0": address,
             "/var/lib/etcd": str(self.data),
+            "/claims": str(directory),
             "/etc/etcd": f"{directory}/pki",
         }
         self._path = f"{directory / 'bin'}:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -13,6 +13,7 @@ from etcdpy.operations.backup.encryption import generate_identity
 from tests.deploy.manifests import DEPLOY, objects
 from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, PODS, Pod, prepared_pods, write_hosts
 from tests.operations.backup import drill
+from tests.support.application import Application
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
@@ -55,13 +56,32 @@ def client(pods: list[Pod], tmp_path: Path) -> Iterator[Client]:
     for pod in pods[:3]:
         pod.wait_ready()
     write_hosts(tmp_path, pods, pods[2].address)
-    pki = tmp_path / "pki"
-    tls = Tls(
-        ca=pki / "ca.crt", cert=pki / "tls.crt", key=pki / "tls.key", server_name="etcd-client.etcd.svc"
-    )
-    with Client(f"https://{pods[2].address}:2379", tls=tls) as connected:
+    with Client(f"https://{pods[2].address}:2379", tls=client_tls(tmp_path)) as connected:
         connected.put("greeting", "hello")
         yield connected
+
+
+@pytest.fixture
+def application(pods: list[Pod], client: Client, tmp_path: Path) -> Iterator[Application]:
+    with Application(f"https://{pods[2].address}:2379", tls=client_tls(tmp_path)) as running:
+        yield running
+
+
+def client_tls(directory: Path) -> Tls:
+    pki = directory / "pki"
+    return Tls(
+        ca=pki / "ca.crt", cert=pki / "tls.crt", key=pki / "tls.key", server_name="etcd-client.etcd.svc"
+    )
+
+
+def run_recovery_job(pods: list[Pod], *arguments: str, **secret: str) -> subprocess.CompletedProcess[str]:
+    """Stop the pods, and run the job with all their claims."""
+    job = objects(DEPLOY / "restore/recover.yaml")["Job", "etcd-recover"]["spec"]["template"]["spec"]
+    (container,) = job["containers"]
+    container["args"] += arguments
+    for pod in pods:
+        pod.stop()
+    return pods[0].run_job(container, **secret)
 
 
 def test_cluster_is_created_and_changed_as_documented(pods: list[Pod], client: Client) -> None:
@@ -105,7 +125,7 @@ def test_pod_is_replaced_by_hand(pods: list[Pod], client: Client) -> None:
 
 
 @pytest.mark.slow
-def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client) -> None:
+def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client, application: Application) -> None:
     *lost, survivor, _ = pods
     for pod in lost:
         pod.lose_data()
@@ -122,12 +142,13 @@ def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client) -> N
     assert "is still set" not in (survivor.data.parent / f"{survivor.name}.log").read_text()
     assert len(client.member_list()) == 3
     assert client.get("greeting").value == b"hello"
+    application.check()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_down", [False, True])
 def test_cluster_is_recovered_from_a_fourth_pod(
-    pods: list[Pod], client: Client, tmp_path: Path, is_down: bool
+    pods: list[Pod], client: Client, application: Application, tmp_path: Path, is_down: bool
 ) -> None:
     """A survivor that runs is noticed by its calls. One that is down needs the ConfigMap of the manual."""
     *lost, survivor = pods
@@ -159,6 +180,7 @@ def test_cluster_is_recovered_from_a_fourth_pod(
     eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in lost), 90)
     assert len(client.member_list()) == 4
     assert client.get("greeting").value == b"hello"
+    application.check()
 
 
 @pytest.mark.slow
@@ -168,9 +190,9 @@ def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     pods: list[Pod], client: Client, tmp_path: Path
 ) -> None:
     """The steps of lost-quorum.md, with its commands for `kubectl exec`."""
-    first, stale, third, fourth, survivor = pods
+    first, _, third, fourth, fifth = pods
     page = (DEPLOY.parent / "docs/operate/lost-quorum.md").read_text()
-    status, _, add, promotion = re.findall(r"kubectl -n etcd exec \S+ -- ([^&\n]*)", page)
+    add, promotion = re.findall(r"kubectl -n etcd exec \S+ -- ([^&\n]*)", page)
     variables = {"ETCD_INITIAL_CLUSTER_STATE": "existing", "ETCD_JOIN_PASSWORD": "secret"}
 
     def run(pod: Pod, command: str) -> str:
@@ -180,28 +202,24 @@ def test_five_pods_with_authentication_are_recovered_from_two_survivors(
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    for pod in (fourth, survivor):
+    for pod in (fourth, fifth):
         announce(client, pod)
         pod.start()
         promote(client, pod)
     for arguments in ("user add root:secret", "user grant-role root root", "auth enable"):
         run(first, f"etcdctl {arguments}")
     eventually(lambda: "hello" in run(first, "etcdctl --user=root:secret get greeting"))
-    for pod in (first, third, fourth):
-        pod.lose_data()
-    write_hosts(tmp_path, pods, NO_POD)
-    for pod in (first, third, fourth):
-        pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **variables)
-    assert "RAFT INDEX" in run(stale, status)
-
-    (survivor.data / "data/force-new-cluster").touch()
-    survivor.stop()
-    survivor.start(**variables)
-    survivor.wait_ready()
-    write_hosts(tmp_path, pods, survivor.address)
-    stale.lose_data()
-    stale.start(**variables)
-    eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in pods[:3]), 90)
+    login = {"tls": client_tls(tmp_path), "user": "root", "password": "secret"}
+    with Application(f"https://{fifth.address}:2379,https://{third.address}:2379", **login) as application:
+        for pod in (first, third, fourth):
+            pod.lose_data()
+        done = run_recovery_job(pods)
+        assert done.returncode == 0, done.stderr
+        write_hosts(tmp_path, pods, first.address)
+        for pod in pods[:4]:
+            pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **variables)
+        eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in pods[:3]), 90)
+        application.check()
 
     fourth.wait()
     ids = []
@@ -209,12 +227,14 @@ def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     fourth.start(**variables)
     eventually(lambda: run(first, f"{promotion.replace('ID', ids[0])} --user=root:secret"))
     fourth.wait_ready()
-    assert run(first, "etcdctl --user=root:secret member list").count(", started, ") == 5
+    assert run(first, "etcdctl --user=root:secret member list").count(", started, ") == 4
     assert "hello" in run(first, "etcdctl --user=root:secret get greeting")
 
 
 @pytest.mark.slow
-def test_cluster_is_restored_from_its_archive(pods: list[Pod], client: Client, tmp_path: Path) -> None:
+def test_cluster_is_restored_from_its_archive(
+    pods: list[Pod], client: Client, application: Application, tmp_path: Path
+) -> None:
     private, public = generate_identity()
     secret = {"ETCD_BACKUP_URL": (tmp_path / "archive").as_uri(), "ETCD_BACKUP_RECIPIENT": public}
     job = objects(DEPLOY / "restore/job.yaml")["Job", "etcd-restore"]["spec"]["template"]["spec"]
@@ -248,6 +268,27 @@ def test_cluster_is_restored_from_its_archive(pods: list[Pod], client: Client, t
     assert done.returncode == 0, done.stderr
     join_restored_pod(pods, secret)
     assert client.get("greeting").value == b"archived again"
+    application.check()
+
+
+@pytest.mark.slow
+def test_job_recovers_the_newest_claim(
+    pods: list[Pod], client: Client, application: Application, tmp_path: Path
+) -> None:
+    pods[0].stop()
+    missed = application.write()
+    pods[1].lose_data()
+    assert "fails on purpose" in run_recovery_job(pods, "--dry-run").stdout
+    assert len(list(tmp_path.glob("etcd-*/*"))) == 2
+    (pods[2].data / "data").rename(pods[2].data / "data.moving-1")  # as an interrupted job leaves it
+    done = run_recovery_job(pods)
+    assert done.returncode == 0, done.stderr
+    assert [path.name for path in pods[2].data.iterdir()] == ["data.before-1"]
+    for pod in pods[:3]:
+        pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")
+    eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in pods[:3]), 90)
+    application.check()
+    assert missed in application.stored()
 
 
 def join_restored_pod(pods: list[Pod], secret: dict[str, str]) -> None:

@@ -7,11 +7,16 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tests.docker.engine import ROOT
+from tests.support.application import FOLDER
 from tests.support.waiting import eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 FILES = (
     "docker-compose.yml",
@@ -47,6 +52,7 @@ class Clone:
         self.directory = directory
         self.inside = inside
         self.login = ""
+        self.applications = ExitStack()
         for name in FILES:
             shutil.copy(ROOT / name, directory)
         for name in ("etcdpy", "deploy/compose"):
@@ -71,10 +77,27 @@ class Clone:
         """Write a key. The member that led may just have been stopped, so the first attempt can fail."""
         eventually(lambda: self.ctl(f"put {key} value", port))
 
+    def start_application(self) -> Callable[[], None]:
+        """Run an `Application` until `applications` is closed, and return a function that checks it."""
+        script = f"{self.login}\nexec {sys.executable} {ROOT / 'tests/manual/application.py'} 127.0.0.1:2379"
+        pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+        process = subprocess.Popen([*self.inside, "sh", "-ec", script], cwd=self.directory, **pipes)
+        self.applications.enter_context(process)
+
+        def check() -> None:
+            process.stdin.write(b"check\n")
+            assert b"ok\n" in process.stdout
+
+        check()
+        return check
+
+    def _count(self, prefix: str, port: int) -> int:
+        return self.ctl(f"get --prefix '{prefix}'", port).get("count", 0)
+
     def check_members(self, keys: int = 1) -> None:
         """Check that each of the three members has so many keys, and that all are voters."""
         for port in PORTS.values():
-            eventually(lambda port=port: self.ctl("get --prefix ''", port).get("count") == keys)
+            eventually(lambda port=port: self._count("", port) - self._count(FOLDER, port) == keys)
         assert [one.get("isLearner") for one in self.ctl("member list")["members"]] == [None] * 3
 
     def starts(self) -> dict[str, str]:

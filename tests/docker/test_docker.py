@@ -67,7 +67,8 @@ def project(clone: Clone, monkeypatch: pytest.MonkeyPatch) -> Iterator[Clone]:
         pytest.skip("Docker's plugin compose is not installed")
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", "tests")
     monkeypatch.delenv("ETCDPY_PUBLISH_IP", raising=False)
-    yield clone
+    with clone.applications:
+        yield clone
     published = clone.published()
     clone.run("docker compose down --volumes --timeout=0")
     assert published <= {"127.0.0.1"}
@@ -307,23 +308,20 @@ def test_member_is_replaced_by_hand_and_with_a_password(project: Clone) -> None:
 
 @pytest.mark.slow
 def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) -> None:
-    stop, force, start = compose_blocks("lost-quorum")
+    (recover,) = compose_blocks("lost-quorum")
     project.run(START)
     project.put("kept")
+    check_application = project.start_application()
     project.run(
         "docker compose exec m1 etcdctl snapshot save /tmp/backup.db; docker compose cp m1:/tmp/backup.db ."
     )
-    # Without containers nothing protects the volume of m1, so this shows that the command leaves it alone.
-    project.run("docker compose down; docker compose down --volumes m2 m3; docker compose up --detach")
-    eventually(lambda: "has no quorum" in project.run("docker compose logs m2"))
-    project.run(stop)
-    assert "member/snap/db" in project.run("tar -tf m1.tar")
-    forced = project.run(force.replace(" run ", " run --detach ")).strip()
-    eventually(lambda: "ready to serve client requests" in project.run(f"docker logs {forced} 2>&1"))
-    docker("kill", "--signal=INT", forced)
-    eventually(lambda: not docker("ps", "--quiet", f"--filter=id={forced}"))
-    project.run(start)
+    # Without containers nothing protects the volume of m3, so this shows that the command leaves it alone.
     project.check_members()
+    project.run("docker compose down; docker compose down --volumes m1 m2; docker compose up --detach")
+    eventually(lambda: "has no quorum" in project.run("docker compose logs m2"))
+    assert "The choice is /mnt/m3/member" in project.run(recover)
+    project.check_members()
+    check_application()
 
     project.run("head -c 9000 backup.db >truncated.db")
     project.put("newer")
@@ -331,8 +329,10 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
     project.run("docker compose up --wait")
     project.check_members(2)
 
-    project.run(RESTORE)
+    # The snapshot predates the recovery, which has already used the default bump.
+    project.run(RESTORE.replace("backup.db", "backup.db --bump-revision=2000000000"))
     project.check_members()
+    check_application()
 
 
 @pytest.mark.slow
@@ -350,6 +350,7 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
         restore, failing = DRILL.replace("=latest", "=latest --identity=key.txt"), DRILL
     url = (project.directory / "backup").as_uri()
     project.run(TURN_ON_BACKUP)
+    check_application = project.start_application()
     project.put("first")
     header = project.ctl("get first")["header"]
     drill.wait_until_archived(url, header["revision"])
@@ -366,6 +367,7 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
         drill.wait_until_archived(url, header["revision"])
         project.run(restore)
         project.check_members(keys)
+        check_application()
         assert project.ctl("get first")["header"]["cluster_id"] != header["cluster_id"]
     for member in ("m1", "m2"):
         assert project.run(f"docker compose exec {member} ls").split() == [

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from etcdpy.testing.ports import free_ports
 from tests.operations.backup import drill
+from tests.support.application import Application
 from tests.support.client import Client
 from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server
@@ -132,6 +133,7 @@ def test_deleted_objects_are_back_after_a_restore(candidate, tmp_path):
     informer = Informer(api)
     server = Server(candidate, tmp_path / "etcd", [f"--backup-url={url}"])
     with server, api.running(f"http://{server.endpoint}"), contextlib.ExitStack() as stack:
+        application = stack.enter_context(Application(server.endpoint))
         informer.start()
         stack.callback(informer.join)
         stack.callback(informer.ended.set)
@@ -163,3 +165,4 @@ def test_deleted_objects_are_back_after_a_restore(candidate, tmp_path):
         assert informer.lists > lists
         assert api.create("after") == 201
         eventually(lambda: informer.names == NAMES | {"after"}, SECONDS_MAX)
+        application.check()

@@ -36,6 +36,22 @@ lose_a_put() {
     done
 }
 
+# application start [ENDPOINTS] | write | check | stop: a client with a view, a watch, a lease and a lock.
+application() {
+    case $1 in
+        start)
+            ready
+            coproc APPLICATION { exec python "$REPOSITORY/tests/manual/application.py" "${2:-http://10.0.0.1:2379}"; }
+            application write
+            ;;
+        stop) kill "$APPLICATION_PID" && { wait || true; } ;;
+        *)
+            echo "$1" >&"${APPLICATION[1]}"
+            read -r <&"${APPLICATION[0]}"
+            ;;
+    esac
+}
+
 # logged NAME TEXT: the server has logged this text since its last start.
 logged() {
     grep -qF -- "$2" "$SERVERS/$1.log"

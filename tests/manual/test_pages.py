@@ -10,7 +10,7 @@ from tests.manual import shell
 from tests.manual.page import ROOT, BadPage, script_of
 
 PAGES = [ROOT / "docs" / "start.md", *sorted((ROOT / "docs" / "operate").glob("*.md"))]
-SIGNPOSTS = ("recover", "repair")  # earlier releases link to these pages, which only lead to others
+SIGNPOSTS = ("repair",)  # earlier releases link to this page, which only leads to others
 TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in SIGNPOSTS}
 EMERGENCIES = ("damaged-database", "full-disk", "lost-quorum", "members-differ", "restore", "split-cluster")
 SLOW = "<!-- slow -->"

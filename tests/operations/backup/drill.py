@@ -5,7 +5,7 @@
         wait_until_archived(url, writes.moments[-1].revision)
         lose_members(cluster, writes)
     check_moments(url, writes, directory, count=50)
-    check_restored_cluster(url, writes, MixedCluster(...))
+    check_restored_cluster(url, writes, MixedCluster(...), application=application)
 
 What is expected comes from the responses of the running cluster, never from the archive. `flags` are those of
 `etcdpyutl backup`, such as `--identity`; the credentials of a store are read from the environment.
@@ -32,6 +32,7 @@ from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.storage.backend import Bucket
+from tests.support.application import TTL_S
 from tests.support.client import Client
 from tests.support.waiting import eventually
 from tests.support.writers import Writer
@@ -41,7 +42,9 @@ CALL_SECONDS_MAX = 5
 WAIT_SECONDS_MAX = 120
 WRITERS = 2
 # Leases with an even id outlive the drill. The others expire by themselves.
-LONG_TTL, SHORT_TTL = 3600, 2
+LONG_TTL, SHORT_TTL = TTL_S, 2
+# The server chooses a higher id for the lease of the `Application`.
+OWN_LEASES_END = 1 << 20
 
 
 @dataclass(frozen=True)
@@ -147,7 +150,7 @@ class Writes:
         key, value = b"changed/%d" % rng.randrange(20), rng.randbytes(rng.randrange(50))
         user, role = f"user{rng.randrange(4)}", f"role{rng.randrange(3)}"
         last = self.moments[-1] if self.moments else Moment(1, [], set(), {})
-        lease = rng.choice(sorted(last.leases) or [1])
+        lease = rng.choice(sorted(one for one in last.leases if one < OWN_LEASES_END) or [1])
         put = pb.RequestOp(request_put=pb.PutRequest(key=key + b"/txn", value=value))
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         is_new = pb.Compare(key=key, target=pb.Compare.VERSION, result=pb.Compare.LESS, version=2)
@@ -170,7 +173,7 @@ class Writes:
 
 
 def ttl_of(lease):
-    return SHORT_TTL if lease % 2 else LONG_TTL
+    return SHORT_TTL if lease % 2 and lease < OWN_LEASES_END else LONG_TTL
 
 
 def read_leases_and_users(client):
@@ -276,7 +279,7 @@ def restore_cluster(url, cluster, flags=()):
     return [backup_json(*shlex.split(command)[2:]) for command in commands.values()]
 
 
-def check_restored_cluster(url, writes, cluster, flags=(), loss_s=LOSS_SECONDS_MAX):
+def check_restored_cluster(url, writes, cluster, flags=(), loss_s=LOSS_SECONDS_MAX, *, application):
     """Restore into a `MixedCluster` without data and start it. Only the last `loss_s` may be missing."""
     results = restore_cluster(url, cluster, flags)
     (revision,) = {result["revision"] for result in results}
@@ -295,3 +298,4 @@ def check_restored_cluster(url, writes, cluster, flags=(), loss_s=LOSS_SECONDS_M
         written = put_through_elections(cluster, b"after the restore")
         cluster.wait_for_revision(written)
         assert len(cluster.hashes(written)) == 1
+        application.check()

@@ -10,6 +10,7 @@ from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup import drill
 from tests.operations.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server
+from tests.support.application import Application
 from tests.support.programs import Kind, reference_program
 from tests.support.quorum import MixedCluster
 from tests.support.scrape import scrape
@@ -33,26 +34,31 @@ def key_flags(tmp_path):
     return [f"--identity={tmp_path / 'key.txt'}"]
 
 
-def test_three_members_that_all_archive(s3, candidate, key_flags, tmp_path):
+def test_three_members_that_all_archive(s3, candidate, key_flags, tmp_path, stack):
     url = s3.url("clusters/etcdpy")
     flags = [f"--backup-url={url}", f"--backup-recipient={PUBLIC}"]
     cluster = MixedCluster(tmp_path / "cluster", [candidate] * 3, flags)
     with cluster, drill.Writes(cluster.endpoints) as writes:
+        application = stack.enter_context(Application(cluster.endpoints))
         write_through_faults(s3, url, cluster, cluster.members, writes)
     check_archive(url, cluster, writes, key_flags, tmp_path)
-    drill.check_restored_cluster(url, writes, cluster, key_flags)
+    drill.check_restored_cluster(url, writes, cluster, key_flags, application=application)
 
 
-def test_a_learner_beside_three_members_of_etcd(s3, candidate, reference, key_flags, tmp_path):
+def test_a_learner_beside_three_members_of_etcd(s3, candidate, reference, key_flags, tmp_path, stack):
     url = s3.url("clusters/etcd")
     archiving = Kind("etcdpy", (*candidate.command, f"--backup-url={url}", f"--backup-recipient={PUBLIC}"))
     with MixedCluster(tmp_path / "cluster", [reference] * 3) as cluster:
         voters = list(cluster.members)
+        application = stack.enter_context(Application(cluster.endpoints))
         with drill.Writes(cluster.endpoints) as writes:
             cluster.join(cluster.new_member("backup", archiving), learner=True)
             write_through_faults(s3, url, cluster, voters, writes)
     check_archive(url, cluster, writes, key_flags, tmp_path)
-    drill.check_restored_cluster(url, writes, MixedCluster(tmp_path / "new", [candidate] * 3), key_flags)
+    cluster.members = voters
+    for member in voters:
+        cluster.replace_kind(member, candidate)
+    drill.check_restored_cluster(url, writes, cluster, key_flags, application=application)
 
     exported = drill.backup_json("export", url, tmp_path / "snapshot.db", *key_flags)
     check_restored_by_etcd(reference, exported, writes, tmp_path)

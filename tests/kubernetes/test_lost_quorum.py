@@ -1,0 +1,106 @@
+"""The API server and the controller manager keep running through the steps of lost-quorum.md."""
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdpy.client import prefix
+from tests.deploy.control_plane import path_with_programs, running_control_plane
+from tests.manual.page import ROOT
+from tests.operations.backup.drill import wait_until_archived
+from tests.support.application import Application
+from tests.support.programs import clean_environment
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(900)]
+SECONDS_MAX = 120
+CONTROLLERS = "deployment,replicaset,garbagecollector"
+
+
+@pytest.mark.parametrize("has_archive", [False, True], ids=["survivor", "archive"])
+def test_kubernetes_works_after_a_lagging_survivor_is_recovered(
+    candidate, tmp_path, monkeypatch, has_archive
+):
+    def kubectl(words):
+        command = ["kubectl", "--kubeconfig=kubeconfig", "--cache-dir=cache", "--request-timeout=20s"]
+        return subprocess.check_output([*command, *words.split()], cwd=tmp_path, text=True)
+
+    def listed(words):
+        return {one["metadata"]["name"] for one in json.loads(kubectl(words))["items"]}
+
+    def stored(resource):
+        found = application.client.get(prefix(f"/registry/{resource}/default/"))
+        return {one.key.decode().rpartition("/")[2] for one in found}
+
+    def deploy(name):
+        def has_pods():
+            if name not in stored("deployments"):
+                kubectl(f"create deployment {name} --image=web --replicas=3")
+            return len(listed(f"get pods --selector=app={name} -o json")) == 3
+
+        eventually(has_pods, SECONDS_MAX)
+
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{path_with_programs()}")
+    url = (tmp_path / "archive").as_uri()
+    with (
+        MixedCluster(tmp_path, [candidate] * 3, [f"--backup-url={url}"] * has_archive) as cluster,
+        Application(cluster.endpoints) as application,
+        running_control_plane(tmp_path, ",".join(one.url for one in cluster.members), CONTROLLERS),
+        contextlib.ExitStack() as stack,
+    ):
+        survivor, *lost = cluster.members
+        deploy("early")
+        cluster.check_equal_data(revisions=1)
+        cluster.stop_member(survivor)
+        # More revisions are lost than Kubernetes would use again by itself in two minutes.
+        for _ in range(300):
+            eventually(lambda: application.client.put("filler", ""))
+        deploy("missed")
+        if has_archive:
+            wait_until_archived(url, application.client.get("filler").header.revision)
+        cluster.kill_all()
+        for member in lost:
+            shutil.rmtree(tmp_path / member.name)
+
+        follow_the_page(cluster, stack, has_archive=has_archive)
+        deploy("new")
+        expected = {"early", "new", *["missed"] * has_archive}
+        assert listed("get deployments -o json") == stored("deployments") == expected
+        assert listed("get pods -o json") == stored("pods")
+        # With this version, the API server responds from its cache.
+        assert listed("get --raw /api/v1/namespaces/default/pods?resourceVersion=0") == stored("pods")
+        assert len(stored("pods")) == 3 * len(expected)
+        application.check()
+        eventually(lambda: [one.is_learner for one in application.client.member_list()] == [False] * 3, 120)
+
+
+def follow_the_page(cluster, stack, *, has_archive):
+    """Run the page's commands with the cluster's own paths and URLs. The members run until `stack` closes."""
+    page = (ROOT / "docs/operate/lost-quorum.md").read_text()
+    section = page[page.index("## Recover the cluster") : page.index("## Check")]
+    sources, build, start, join = re.findall(r"```sh\n([^`]+)", section)
+    if not has_archive:
+        sources = sources.replace(" file://$PWD/archive", "")
+
+    def run(block):
+        for number, member in enumerate(cluster.members, 1):
+            block = block.replace(f"http://10.0.0.{number}:2379", member.url)
+            block = block.replace(f"http://10.0.0.{number}:2380", member.peer_url)
+        assert "10.0.0." not in block
+        block = block.replace(".etcd", "").replace("etcdpy --", "exec etcdpy --")
+        process = subprocess.Popen(["sh", "-c", block], cwd=cluster.directory, env=clean_environment())
+        stack.enter_context(process)
+        stack.callback(process.kill)
+        return process
+
+    assert run(sources + build).wait() == 0
+    for block in (start, join, join.replace("m2", "m3").replace("10.0.0.2", "10.0.0.3")):
+        run(block)
