@@ -6,7 +6,7 @@ from typing import Final
 
 SLOW_CHECKSUMS: Final = (
     "google-crc32c runs without its C extension, so reading and writing data is very slow; "
-    "install its wheel, or build it with the crc32c library (docs/install.md)"
+    "install its wheel, or build it with the crc32c library (docs/install.md in etcdpy's source)"
 )
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.usage_text import LINE_LETTERS
-from etcdpy.operations.doctor.pages import page_of
+from etcdpy.operations.doctor.pages import MANUAL, page_of
 from etcdpy.operations.doctor.report import Program, safe_text
 from etcdpy.proto.sizes import human_bytes
 
@@ -49,6 +49,8 @@ def _findings(report: Report, program: Program) -> Iterator[str]:
             yield f"{_paragraph(advice, '    ', '  > ')}      {command}\n    {reference}\n"
         else:
             yield _paragraph(f"{advice} {reference}", "    ", "  > ")
+    if groups:
+        yield _paragraph(MANUAL)
 
 
 def _unchecked(report: Report) -> Iterator[str]:

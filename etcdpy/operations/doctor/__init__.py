@@ -5,6 +5,7 @@ sources, sockets     how a member is queried: by gRPC; by HTTP and TLS handshake
 observations         the collected facts; `metrics` parses those from /metrics
 old_texts            the codes for the texts of members that send no codes
 rules/               pure functions that turn observations into findings, one file per topic
+accounts             reads the users and roles of each member
 report, pages        the findings and their JSON; the manual page of each finding
 connection, causes   why an endpoint is unreachable; the explanation and remedy of each cause
 """

@@ -22,6 +22,7 @@ from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.operations.doctor import threads
+from etcdpy.operations.doctor.accounts import read_accounts
 from etcdpy.operations.doctor.causes import Cause, Failure
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.hidden_dials import add_hidden_dials
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.client.settings import Settings
-    from etcdpy.operations.doctor.observations import Hash, TlsPort
+    from etcdpy.operations.doctor.observations import Accounts, Hash, TlsPort
     from etcdpy.operations.doctor.sockets import Dialer
     from etcdpy.operations.doctor.sources import Access, Source
     from etcdpy.proto import rpc_pb2 as pb
@@ -69,6 +70,7 @@ class _Examination:
         self._given: list[Visit] = []
         self._own: list[Visit] = []  # given and discovered endpoints of the examined cluster
         self._found: dict[int, Visit | None] = {}  # by member id
+        self._accounts: dict[Visit, Accounts | str] = {}
         self._cluster_id = 0
         self._token = ""
 
@@ -99,8 +101,10 @@ class _Examination:
             hashes, hash_problem = hash_if_cheap(present, is_allowed=self._access.hashes_only_if_cheap)
         else:
             hashes, hash_problem = hash_all(present), ""
-        # This comes last, because revisions can be compared only while the applied indexes stand still.
+        # These come last, because revisions can be compared only while the applied indexes stand still.
         threads.map_at_once(Visit.try_write, present)
+        if self._access.hash_timeout_s is not None and not self._access.hashes_only_if_cheap:
+            self._accounts = read_accounts(present, self._access.hash_timeout_s)
         members = threads.map_at_once(
             lambda one: self._member(one, peer_ports.result().get(one.ID, {}), hashes), listed
         ) or _responding_members(present, hashes)
@@ -212,6 +216,7 @@ class _Examination:
             peer_answer=ask_peer_port(dialers) if is_silent else None,
             has_foreign_peer_url=is_at_other_server(dialers, metrics, self._cluster_id),
             hash=None if visit is None else hashes.get(visit),
+            accounts=None if visit is None else self._accounts.get(visit),
         )
 
     def _peer_dialers(self, member: pb.Member) -> list[Dialer]:
@@ -276,7 +281,7 @@ def _list_members(connected: list[Visit]) -> str:
 
 def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
     """Return the member list that most members confirmed, or else the list with the highest applied index."""
-    contacts = [one.contact for one in visits if one.contact.listed]
+    contacts = [one.contact for one in visits if one.contact.lists_itself]
     views = [one.view for one in contacts if one.is_confirmed]
 
     def rank(contact: Contact) -> tuple[int, int, int]:

@@ -16,6 +16,9 @@ if TYPE_CHECKING:
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.proto.overload_pb2 import SlowedClient
 
+    # The users, the roles and the auth status of a member, by a description such as `user "alice"`.
+    Accounts = Mapping[str, object]
+
 
 @dataclass(frozen=True, slots=True)
 class Durations:
@@ -263,6 +266,11 @@ class Contact:
         return 0 if self.metrics is None else self.metrics.member_id
 
     @property
+    def lists_itself(self) -> bool:
+        """Whether the member is in its own member list."""
+        return any(self.member_id == one.ID for one in self.listed)
+
+    @property
     def is_confirmed(self) -> bool:
         """Whether a linearizable read succeeded at this member."""
         return self.read_s is not None and self.read_s < math.inf
@@ -320,6 +328,7 @@ class SeenMember:
         peer_answer: None if nothing responds at its peer URLs, or if the member serves clients.
         has_foreign_peer_url: a different server responds at its peer URLs.
         hash: the hash, a string that explains why it is missing, or None if it was not requested.
+        accounts: its users and roles, with the same alternatives.
     """
 
     id: int
@@ -332,6 +341,7 @@ class SeenMember:
     peer_answer: PeerAnswer | None = None
     has_foreign_peer_url: bool = False
     hash: Hash | str | None = None
+    accounts: Accounts | str | None = None
 
     @property
     def label(self) -> str:

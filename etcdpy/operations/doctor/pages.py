@@ -6,6 +6,7 @@ from typing import Final
 
 from etcdpy.operations.doctor.causes import Cause
 
+MANUAL: Final = "The pages in docs/ are not installed. They are in etcdpy's repository and source archive."
 PAGES: Final = {
     **dict.fromkeys(map(str, Cause), "doctor.md#if-there-is-no-connection"),
     "no-quorum": "lost-quorum.md",
@@ -31,7 +32,9 @@ PAGES: Final = {
     "split-cluster": "split-cluster.md",
     "duplicate-member": "split-cluster.md",
     "removed-member": "split-cluster.md",
-    "different-members": "members-differ.md",
+    "different-members": "members-differ.md#if-the-member-lists-differ",
+    "different-users": "members-differ.md#if-users-or-roles-differ",
+    "withheld-snapshot": "members-differ.md#if-there-is-no-majority",
     "different-histories": "split-cluster.md",
     "different-data": "members-differ.md",
     "outvoted-member": "members-differ.md",

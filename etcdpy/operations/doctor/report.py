@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_message
-from etcdpy.operations.doctor.pages import page_of
+from etcdpy.operations.doctor.pages import MANUAL, page_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -137,6 +137,7 @@ def report_json(report: Report, program: Program | None = None) -> dict[str, obj
         "members": [_safe_fields(asdict(row)) for row in report.members],
         "findings": [_finding_json(one, program.command(one, report)) for one in report.findings],
         "unchecked": [_safe_fields(asdict(one)) for one in report.unchecked],
+        "manual": MANUAL,
     }
 
 

@@ -55,7 +55,7 @@ class Source(Protocol):
         """Request the status without a token. Return a contact with the status or the error."""
 
     def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Call Status, MemberList, Alarm or HashKV. Raises EtcdError."""
+        """Send a request that changes no data. Raises EtcdError."""
 
     def is_auth_enabled(self) -> bool | None:
         """Return whether reading keys requires a login; None if unknown."""

@@ -28,6 +28,7 @@ SLOWED_CLIENTS: Final = rpcs.UnaryRpc(
 )
 NO_RESPONSE: Final = "no response in time"
 NOT_FROM_LEARNERS: Final = "learners do not send it"
+NOT_LISTED: Final = "the endpoint is a proxy, or its member was removed or has a wrong list"
 # Databases up to this size are compared even without `--hash`. Hashing that much takes about a second.
 SMALL_DATABASE_BYTES: Final = 32_000_000
 USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
@@ -67,7 +68,7 @@ class Visit:
             self._keep_list(self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(), self.token).members)
         except EtcdError as error:
             return NOT_FROM_LEARNERS if status.isLearner else error_text(error)
-        return "" if self.contact.listed else "the endpoint is a proxy, or its member was removed"
+        return "" if self.contact.listed else NOT_LISTED
 
     def _keep_list(self, members: Sequence[pb.Member]) -> None:
         is_own = any(self.contact.member_id == member.ID for member in members)
@@ -83,7 +84,9 @@ class Visit:
             read_s = math.inf if isinstance(error, DeadlineExceeded | Unavailable | Cancelled) else None
         else:
             read_s = time.monotonic() - started
-            self._keep_list(response.members)
+            # A member that confirms a read was not removed, so its list counts even if it omits that member.
+            is_proxy = not any(member.ID and member.peerURLs for member in response.members)
+            self.contact = replace(self.contact, listed=() if is_proxy else tuple(response.members))
         self.contact = replace(self.contact, read_s=read_s)
 
     def examine(self) -> None:

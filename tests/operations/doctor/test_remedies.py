@@ -3,6 +3,9 @@
 import re
 import shlex
 import shutil
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -11,6 +14,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 from tests.operations.doctor.stage import IMPATIENT, finding, wait_for
 from tests.operations.doctor.test_cluster_troubles import QUOTA
+from tests.operations.doctor.test_differences import plant_user
+from tests.support.application import Application
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import eventually
 
@@ -150,6 +155,7 @@ def test_a_corrupt_member_is_replaced(own_stage):
     patient = Patient(own_stage)
     wrong = patient.cluster.members[2]
     patient.cluster.wait_for_revision(2)
+    application = own_stage.stack.enter_context(Application(patient.cluster.endpoints))
     patient.cluster.change_value(wrong, b"written/0" * 5, b"changed/0" * 5)
     patient.raise_alarm(pb.CORRUPT, wrong)
     report = patient.examine("alarm-corrupt different-data")
@@ -158,28 +164,83 @@ def test_a_corrupt_member_is_replaced(own_stage):
     patient.examine("alarm-corrupt", "--hash")
     patient.follow(report, "alarm-corrupt")
     patient.check_cured()
+    application.check()
 
 
 @pytest.mark.slow
 def test_a_lost_majority_is_recovered(own_stage):
     patient = Patient(own_stage)
     cluster = patient.cluster
-    for member in cluster.members[1:]:
-        cluster.kill(member)
-    remedy = finding(patient.examine("no-quorum dead-member", *IMPATIENT), "no-quorum")["remedy"]
-    (flag,) = re.findall(r"once with (\S+), then remove the flag and restart it", remedy)
-    cluster.restart(patient.first, flag)
-    cluster.own_flags.clear()
-    cluster.restart(patient.first)
-    for member in cluster.members[1:]:
-        patient.replace(member, patient.first)
-    patient.check_cured()
+    directory = cluster.directory / patient.first.name
+    with Application(cluster.endpoints) as application:
+        patient.write()
+        cluster.stop_member(patient.first)
+        application.write()  # the survivor misses these revisions
+        application.write()
+        cluster.kill_all()
+        remedy = finding(patient.examine("closed-port", *IMPATIENT), "closed-port")["remedy"]
+        (command,) = re.findall(r"`etcdpyutl (.+?)`", remedy)
+        values = {
+            "SOURCE...": shutil.move(directory, f"{directory}.old"),
+            "--data-dir=NEW": f"--data-dir={directory}",
+        }
+        words = [values.get(word, word) for word in command.split()]
+        subprocess.run([Path(sys.executable).with_name("etcdpyutl"), *words], check=True, timeout=60)
+        cluster.start_member(patient.first)
+        for member in cluster.members[1:]:
+            patient.replace(member, patient.first)
+        for member in cluster.members:
+            cluster.wait_ready(member)
+        patient.check_cured()
+        application.check()
+
+
+@pytest.mark.slow
+def test_a_member_with_another_user_is_replaced(own_stage):
+    patient = Patient(own_stage)
+    with Application(patient.cluster.endpoints) as application:
+        plant_user(patient.cluster, patient.cluster.members[2])
+        patient.examine("different-users", "--hash")
+        patient.replace(patient.cluster.members[2], patient.first)
+        patient.check_cured()
+        application.check()
+
+
+@pytest.mark.slow
+def test_a_member_that_has_replayed_a_refused_learner_is_replaced(own_stage):
+    patient = Patient(own_stage, "--strict-reconfig-check=false")
+    cluster, (*right, wrong) = patient.cluster, patient.cluster.members
+    with Application(cluster.endpoints) as application:
+        for member in right:
+            cluster.restart(member, "--max-learners=0")
+        own_stage.client(wrong).member_add([f"http://127.0.0.1:{free_ports(1)[0]}"], learner=True)
+        for member in right:
+            patient.write(member)
+            cluster.restart(member, "--max-learners=1")
+        # The new member replays that entry, and then has no place for itself.
+        patient.replace(wrong, patient.first)
+        cluster.wait_ready(wrong)
+        (learner,) = (
+            one
+            for one in patient.client.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True)).members
+            if one.isLearner
+        )
+        eventually(lambda: patient.client.member_promote(learner.ID))
+        remedy = finding(patient.examine("different-members"), "different-members")["remedy"]
+        for member in right:
+            cluster.restart(member, *re.findall(r"--snapshot-[\w-]+=1", remedy))
+        shutil.rmtree(cluster.directory / f"{wrong.name}.old")
+        patient.replace(wrong, patient.first)
+        cluster.wait_ready(wrong)
+        patient.check_cured()
+        application.check()
 
 
 @pytest.mark.slow
 def test_a_split_cluster_is_united_with_the_writes_of_both_sides(own_stage):
     patient = Patient(own_stage)
     cluster, forced = patient.cluster, patient.cluster.members[2]
+    application = own_stage.stack.enter_context(Application(cluster.endpoints[:2]))
     cluster.restart(forced, "--force-new-cluster", f"--listen-peer-urls=http://127.0.0.1:{free_ports(1)[0]}")
     patient.write(forced)
     patient.write()
@@ -189,3 +250,4 @@ def test_a_split_cluster_is_united_with_the_writes_of_both_sides(own_stage):
             patient.client.put(key, own_stage.client(forced).get(key).value)
     patient.replace(forced, patient.first)
     patient.check_cured()
+    application.check()

@@ -152,7 +152,7 @@ def test_an_outvoted_member_loses_only_its_database_and_the_page_is_named_once()
     found = report(member(1), member(2), member(3, **checked(is_outvoted=True, obstacle=SOURCES_DIFFER.text)))
     (finding,) = found.findings
     assert "move only its member/snap/db away" in finding.remedy
-    assert "--join" not in finding.remedy
+    assert "--join" not in finding.remedy.partition("outvoted again, its log is wrong too")[0]
     assert "members-differ.md" not in finding.remedy
     assert "".join(report_text(found, has_borders=False).split()).count("members-differ.md") == 1
 
@@ -200,10 +200,11 @@ def test_two_histories_that_both_serve_are_a_failure():
     assert report(refusing, member(2), member(3)).level is Severity.FAILING
 
 
-def test_the_remedy_without_a_quorum_says_to_remove_the_force_flag():
+def test_the_remedy_without_a_quorum_names_recover_and_the_archive():
     survivor = member(1, contact={"read_s": math.inf}, metrics={"connected_peers": frozenset()})
     finding = report(survivor, silent(2, Cause.CLOSED_PORT), silent(3, Cause.CLOSED_PORT)).findings[0]
-    assert "once with --force-new-cluster, then remove the flag" in finding.remedy
+    assert re.search("stop all members.*etcdpyutl recover.*--backup-url.*--join", finding.remedy)
+    assert "--force-new-cluster" not in finding.remedy
 
 
 NO_READ = {"read_s": math.inf}

@@ -43,6 +43,7 @@ RULES: Final = (
     data.check_alarms,
     writes.check_writes,
     data.check_hashes,
+    data.check_accounts,
     members.check_members,
     network.check_links,
     volumes.check_volumes,
@@ -80,6 +81,7 @@ _FAILING_TITLES: Final = {
     "alarm-corrupt": "The cluster has an alarm",
     "damaged-database": "A database is damaged, and no healthy member is reachable",
     "different-data": "The members have different data",
+    "different-users": "The members have different users or roles",
     "outvoted-member": "The members have different data",
     "certificate-expired": "A certificate has expired",
 }

@@ -12,6 +12,7 @@ from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
+from etcdpy.operations.doctor.rules.remedies import RECOVER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -30,7 +31,10 @@ def check_endpoints(seen: Observations) -> Iterator[Finding]:
         if (failure := contact.failure) is not None and contact not in of_members:
             remedy = failure.remedy
             if failure.cause in _WITHOUT_QUORUM and all(one.failure for one in seen.endpoints):
-                remedy += f" If half of the voters or more are gone, follow {page_of('no-quorum')}."
+                remedy += (
+                    " Only if half of the voters or more have lost their data for good "
+                    f"({page_of('no-quorum')}): {RECOVER}"
+                )
             yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", remedy)
     if (failure := seen.login_failure) is not None:
         yield Finding(Severity.FAILING, failure.cause, f"No access: {failure.text}.", failure.remedy)
@@ -83,10 +87,7 @@ def _without_quorum(spare: int | None, seen: Observations) -> Finding:
         text += f"{'runs' if spare == -1 else 'run'}{' with data and connections' if waiting else ''}."
     remedy = (
         "Bring the missing members back with their data; that loses nothing. Mount their volumes, and start "
-        "no empty member without --join. Only if the data of a majority is lost for good: stop all members, "
-        "and copy the data directory of the one with the highest raft term and index. Start only that one "
-        "once with --force-new-cluster, then remove the flag and restart it. Its last writes can be missing, "
-        "and members that still run elsewhere become a second cluster."
+        f"no empty member without --join. Only if the data of a majority is lost for good: {RECOVER}"
     )
     return Finding(Severity.FAILING, "no-quorum", text, remedy)
 

@@ -12,13 +12,14 @@ from etcdpy.operations.doctor.rules.disagreement import CHOOSE_AND_REPLACE, repo
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.members import is_read_replica
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
+from etcdpy.operations.doctor.rules.remedies import REPLACE
 from etcdpy.operations.doctor.rules.timing import DAY_S
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.advice import FULL_SHARE, LONG_TIMEOUT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from etcdpy.operations.doctor.observations import Observations, SeenMember
 
@@ -30,6 +31,11 @@ HISTORY_BYTES_MIN: Final = 64 << 20
 # Warn at this many old revisions if the store has never been compacted, or not for a day, respectively.
 UNCOMPACTED_REVISIONS: Final = 10_000
 STALE_REVISIONS: Final = 1_000_000
+# A finding names at most this many differing users and roles.
+SUBJECTS_MAX: Final = 5
+_TRY_AGAIN: Final = (
+    "Try again as a user with the role root. A large database needs a longer --command-timeout."
+)
 
 
 def check_alarms(seen: Observations) -> Iterator[Finding]:
@@ -54,11 +60,7 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report members whose keys differ. With `--hash`, also report hashes that could not be fetched."""
     if seen.hash_problem:
         yield Unchecked("whether the members have the same keys", seen.hash_problem)
-    # Stray, rejected and outvoted members have their own findings, whose remedies preserve their writes.
-    refused = refused_members(seen) | {one.id for one in seen.members if one.integrity.is_outvoted}
-    members = [
-        one for one in seen.members if one.id not in refused and state_of(one, seen) is not MemberState.STRAY
-    ]
+    members = _comparable(seen)
     groups: defaultdict[tuple[int, int], defaultdict[int, list[SeenMember]]]
     groups = defaultdict(lambda: defaultdict(list))
     problems = []
@@ -70,14 +72,48 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
     if len(groups) > 1:
         problems.append("Not all hashes were compared: the members were at different revisions.")
     for text in problems:
-        remedy = "Try again as a user with the role root. A large database needs a longer --command-timeout."
-        yield Finding(Severity.WARNING, "hash-not-compared", text, remedy)
+        yield Finding(Severity.WARNING, "hash-not-compared", text, _TRY_AGAIN)
     differences = [
         _different_data(f"The keys differ at revision {revision}", by_value)
         for (revision, _), by_value in groups.items()
         if len(by_value) > 1
     ]
     yield from differences or list(_compare_revisions(members)) or reported_differences(seen)
+
+
+def check_accounts(seen: Observations) -> Iterator[Finding]:
+    """Report members whose users or roles differ. Only `--hash` reads them."""
+    sides: defaultdict[frozenset[tuple[str, object]], list[SeenMember]] = defaultdict(list)
+    for member in _comparable(seen):
+        if isinstance(member.accounts, str):
+            if not isinstance(member.hash, str):  # else the same cause is already reported
+                text = f"The users and roles of {member.label} were not compared: {member.accounts}."
+                yield Finding(Severity.WARNING, "hash-not-compared", text, _TRY_AGAIN)
+        elif member.accounts is not None:
+            sides[frozenset(member.accounts.items())].append(member)
+    if len(sides) < 2:
+        return
+    subjects = sorted({subject for side in sides for other in sides for subject, _ in side - other})
+    more = f" and {len(subjects) - SUBJECTS_MAX} more" if len(subjects) > SUBJECTS_MAX else ""
+    names, suspects = _describe_sides(sides.values())
+    yield Finding(
+        Severity.FAILING,
+        "different-users",
+        f"The users and roles differ: {names}, in {', '.join(subjects[:SUBJECTS_MAX])}{more}.",
+        "A member can accept logins and writes that the others refuse. Compare `user get` and `role get` at "
+        "each member. If only the auth revision differs, the lower one has missed a change, such as a new "
+        "password. Move the leadership to a member that is right. Then replace each wrong member in turn: "
+        f"{REPLACE}, and --join-password-file if they need a login.",
+        suspects,
+    )
+
+
+def _comparable(seen: Observations) -> list[SeenMember]:
+    """Leave out stray, rejected and outvoted members. Their own remedies preserve their writes."""
+    refused = refused_members(seen) | {one.id for one in seen.members if one.integrity.is_outvoted}
+    return [
+        one for one in seen.members if one.id not in refused and state_of(one, seen) is not MemberState.STRAY
+    ]
 
 
 def _compare_revisions(members: list[SeenMember]) -> Iterator[Finding]:
@@ -95,11 +131,16 @@ def _compare_revisions(members: list[SeenMember]) -> Iterator[Finding]:
 
 
 def _different_data(text: str, by_value: Mapping[int, list[SeenMember]]) -> Finding:
-    sides = sorted(by_value.values(), key=_count_voters, reverse=True)
+    names, suspects = _describe_sides(by_value.values())
+    return Finding(Severity.FAILING, "different-data", f"{text}: {names}.", CHOOSE_AND_REPLACE, suspects)
+
+
+def _describe_sides(groups: Iterable[list[SeenMember]]) -> tuple[str, tuple[int, ...]]:
+    """Return the names of the sides, and the ids of the members outside of the largest one."""
+    sides = sorted(groups, key=_count_voters, reverse=True)
     names = " against ".join(", ".join(member.label for member in side) for side in sides)
     has_majority = _count_voters(sides[0]) > _count_voters(sides[1])
-    suspects = tuple(member.id for side in sides[has_majority:] for member in side)
-    return Finding(Severity.FAILING, "different-data", f"{text}: {names}.", CHOOSE_AND_REPLACE, suspects)
+    return names, tuple(member.id for side in sides[has_majority:] for member in side)
 
 
 def _count_voters(members: list[SeenMember]) -> int:

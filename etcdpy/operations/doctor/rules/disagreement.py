@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.pages import page_of
 from etcdpy.operations.doctor.report import Finding, Severity
+from etcdpy.operations.doctor.rules.remedies import RECOVER_FROM_ONE
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
 from etcdpy.server.report.status_codes import StatusCode
 
@@ -15,16 +16,20 @@ if TYPE_CHECKING:
     from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 _CHOOSE: Final = (
-    "Keep a copy of each member's data, and compare the keys to find out which is right. The majority may be "
-    "wrong, and so may a higher revision: a member that was restored alone can apply writes twice."
+    "Keep a copy of each member's data, and compare `etcdpyctl dump ''` of each side to find out which is "
+    "right. The majority may be wrong, and so may a higher revision: a member that was restored alone can "
+    "apply writes twice."
 )
 CHOOSE_AND_REPLACE: Final = (
-    f"{_CHOOSE} The manual then has the steps for each case: a wrong member loses only member/snap/db, but "
-    "one of etcd or of an earlier release is replaced."
+    f"{_CHOOSE} Then stop the members that differ, and delete their member/snap/disagreement. Move only the "
+    "wrong one's member/snap/db away, and start them without --auto-maintenance=false. If it still differs, "
+    "or runs etcd or an earlier release, remove it, and add it again without data, as --join does."
 )
 _CHOOSE_FOR_OUTVOTED: Final = (
-    f"{_CHOOSE} If the majority is right, stop this member, move only its member/snap/db away, and start it "
-    "as usual, but without --auto-maintenance=false. Otherwise keep its data, and follow the manual."
+    f"{_CHOOSE} To read this member, stop it, and start the result of `etcdpyutl salvage DATA-DIR "
+    "--data-dir=COPY` on other ports. If the majority is right, move only its member/snap/db away, and start "
+    "it as usual, but without --auto-maintenance=false. If it is outvoted again, its log is wrong too: move "
+    f"all its data away, and start it with --join. If its keys are the right ones, {RECOVER_FROM_ONE}"
 )
 # A member's own explanation can end with the page that the report names anyway.
 _PAGE_REFERENCE: Final = f", see {page_of('outvoted-member')}"
@@ -44,7 +49,7 @@ def check_outvoted(seen: Observations) -> Iterator[Finding]:
         elif integrity.obstacle_code == NOT_COMPARED.code:
             level, remedy = Severity.WARNING, f"Wait: {integrity.obstacle}. That needs the other members."
         else:
-            obstacle = integrity.obstacle.removesuffix(_PAGE_REFERENCE)
+            obstacle = integrity.obstacle.partition(_PAGE_REFERENCE)[0]
             reason = f", because {obstacle}" if obstacle else ""
             advice = _CHOOSE if integrity.obstacle_code == NO_MAJORITY.code else _CHOOSE_FOR_OUTVOTED
             level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {advice}"
@@ -65,6 +70,12 @@ def reported_differences(seen: Observations) -> Iterator[Finding]:
         ids = sorted({one for pair in open_pairs for one in pair} | {member.id for member in unnamed})
         text = f"The members have found that their keys differ: {'; '.join(parts)}."
         yield Finding(Severity.FAILING, "different-data", text, CHOOSE_AND_REPLACE, tuple(ids))
+
+
+def is_leader_disputed(seen: Observations) -> bool:
+    """Return whether the leader is a side of a difference that no majority has decided."""
+    leaders = {one.status.leader for one in seen.members if one.status}
+    return any(leaders.intersection(finding.member_ids) for finding in reported_differences(seen))
 
 
 def _reports_difference(member: SeenMember) -> bool:

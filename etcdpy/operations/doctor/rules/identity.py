@@ -15,6 +15,7 @@ from etcdpy.operations.doctor.rules.quorum import (
     own_contacts,
     state_of,
 )
+from etcdpy.operations.doctor.rules.remedies import RECOVER_FROM_ONE, REPLACE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,9 +25,10 @@ if TYPE_CHECKING:
 # The reported start time of one process varies by less than this between requests.
 START_JITTER_S: Final = 2.0
 _KEEP_ONE: Final = (
-    "Copy the other side's writes to the side that you keep. Only then stop the members that you do not "
-    "keep, move their data directories away, and start them with --join. If you keep a minority that has no "
-    "quorum, first recover the cluster from one of its members."
+    "Copy the other side's writes to the side that you keep: `etcdpyctl dump ''` saves its keys, and `apply` "
+    "writes those that you leave in the file. Only then stop the members that you do not keep, move their "
+    "data directories away, start them with --join, and restart the clients. To keep a member that has no "
+    f"quorum, {RECOVER_FROM_ONE}"
 )
 
 
@@ -93,13 +95,15 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
             if contact.listed:
                 lists[contact.view.members].append(contact)
         if len(lists) > 1:
-            parts = sorted(lists.values(), key=len, reverse=True)
+            parts = sorted(lists.values(), key=lambda part: (not part[0].lists_itself, -len(part)))
             yield Finding(
                 Severity.FAILING,
                 "different-members",
                 f"The member lists differ: {' against '.join(_names(part, seen) for part in parts)}.",
                 "Save a snapshot, and compare `member list` at each member. Add and remove nothing until you "
-                "know which list is right. Then replace the members that have the wrong list, one at a time.",
+                "know which list is right. Replaying the log can give the wrong list again, so restart the "
+                "right voters in turn with --snapshot-count=1 --snapshot-catchup-entries=1, and let one of "
+                f"them lead. Then replace each wrong member: {REPLACE}. Remove both flags afterwards.",
                 tuple(one.member_id for part in parts[1:] for one in part),
             )
     if not all(contact.is_steady for contact in own_contacts(seen)):
@@ -178,6 +182,7 @@ def check_force_flag(seen: Observations) -> Iterator[Finding]:
                 f"{member.label} still runs with --force-new-cluster. Its next start with the flag can "
                 "remove the other members and discard their newer writes.",
                 "Remove the flag from its service, config file or environment, then restart it while the "
-                "others work.",
+                "others work. Restart the clients if they have run since before the cluster was forced: "
+                "their watches can miss writes.",
                 (member.id,),
             )

@@ -8,6 +8,7 @@ from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
+from etcdpy.operations.doctor.rules.disagreement import is_leader_disputed
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, entries_behind, find_quorum, state_of
@@ -40,7 +41,9 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
         state, contact = state_of(member, seen), member.contact
         if member.id in refused or state is MemberState.STRAY or is_halted(member):
             continue  # the rules in `identity`, `damage` or `writes` report this member
-        if state is MemberState.WAITING:
+        if _may_need_snapshot(member, state, seen) and is_leader_disputed(seen):
+            yield _without_snapshot(member)
+        elif state is MemberState.WAITING:
             yield _waiting(member, seen)
         elif contact is None:
             if not member.is_learner:
@@ -61,6 +64,32 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield _warning(member, "not-examined", f"was not examined: {contact.refusal}.", remedy)
         if contact is not None and contact.failure is None and contact.status is None:
             yield Unchecked("alarms, size, history and version", contact.refusal, member.label)
+
+
+def _may_need_snapshot(member: SeenMember, state: MemberState, seen: Observations) -> bool:
+    """Return whether a member is connected to its peers, but lags or has not opened its client port."""
+    if state is MemberState.LAGS:
+        return True
+    failure = member.contact.failure if member.contact else None
+    is_closed = failure is not None and failure.cause in (
+        Cause.CLOSED_PORT,
+        Cause.NO_RESPONSE,
+        Cause.NOT_ETCD,
+    )
+    is_starting = state is MemberState.WAITING or (state is MemberState.UNREACHABLE and is_closed)
+    return is_starting and not is_isolated(member, seen)
+
+
+def _without_snapshot(member: SeenMember) -> Finding:
+    text = (
+        "runs, but has not caught up. It probably needs a snapshot, which the leader withholds while its own "
+        "data is in dispute."
+    )
+    remedy = (
+        "Wait a minute if it has just started. Otherwise it cannot break the tie, because a snapshot would "
+        "only copy one side. Stop it and keep its data, resolve different-data, and then start it again."
+    )
+    return _warning(member, "withheld-snapshot", text, remedy)
 
 
 def _waiting(member: SeenMember, seen: Observations) -> Finding:
