@@ -67,7 +67,7 @@ from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap, force_flag, root_user
-from etcdpy.server.startup.advice import with_database_reminder, with_way_out
+from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.state.auth import AuthError, CorruptAuth
@@ -649,6 +649,7 @@ async def _run(
         text = error_text(error)
         if isinstance(error, _DAMAGED_DATA):
             text = with_way_out(text, config.data_dir, config.wal_dir)
+        text = with_archive(text, config.backup_url)
         log.error("failed to start etcd", error=with_database_reminder(text, where.backend))
         return _exit_status(error)
     except Exception as error:

@@ -68,7 +68,7 @@ def test_a_single_member_serves_nothing_from_a_zeroed_database(tmp_path: Path) -
         with Client(server.endpoint) as client, pytest.raises(grpc.RpcError):
             client.call(pb.RangeRequest(key=b"7"))
         server.kill()
-        with pytest.raises(MemberFailed, match=f"{path} is damaged.*etcdpyutl salvage"):
+        with pytest.raises(MemberFailed, match=f"{path} is damaged.*etcdpyutl recover"):
             server.start()
 
 

@@ -81,7 +81,7 @@ def test_failed_rebuild_says_to_put_the_database_back(tmp_path: Path) -> None:
     run_member(directory, 30, snapshot_count=10)
     database = directory / "member" / "snap" / "db"
     database.rename(tmp_path / "moved.db")
-    with pytest.raises(DataDirectoryError, match=r"put member/snap/db back .* Then keep .*etcdpyutl salvage"):
+    with pytest.raises(DataDirectoryError, match=r"put member/snap/db back .* Then keep .*etcdpyutl recover"):
         run_member(directory, 1)
     (tmp_path / "moved.db").replace(database)
     run_member(directory, 1)
@@ -91,7 +91,8 @@ def test_failed_rebuild_says_to_put_the_database_back(tmp_path: Path) -> None:
 def test_a_damaged_log_says_to_put_a_moved_database_back(
     candidate: Kind, tmp_path: Path, is_moved: bool
 ) -> None:
-    with Server(candidate, tmp_path) as server:
+    archive = (tmp_path / "archive").as_uri()
+    with Server(candidate, tmp_path, () if is_moved else (f"--backup-url={archive}",)) as server:
         server.stop()
         member = server.data_directory / "member"
         if is_moved:
@@ -99,9 +100,11 @@ def test_a_damaged_log_says_to_put_a_moved_database_back(
         with next((member / "wal").glob("*.wal")).open("r+b") as segment:
             segment.seek(40)
             segment.write(b"garbage!")
-        with pytest.raises(MemberFailed, match="etcdpyutl salvage") as refused:
+        with pytest.raises(MemberFailed, match="etcdpyutl recover") as refused:
             server.start()
     assert ("put member/snap/db back" in str(refused.value)) == is_moved
+    assert "start it with --join" in str(refused.value)
+    assert ("If there is a --backup-url" if is_moved else f"Add {archive} as") in str(refused.value)
 
 
 def test_a_restored_log_with_an_undecodable_entry_is_closed(tmp_path: Path) -> None:
@@ -204,9 +207,9 @@ def test_file_that_is_not_a_database_is_refused(directory: Path) -> None:
         run_member(directory, 1)
 
 
-def test_a_single_member_is_advised_to_salvage(directory: Path) -> None:
+def test_a_single_member_is_advised_to_recover(directory: Path) -> None:
     (directory / "member" / "snap" / "db").write_bytes(b"garbage!" * 5000)
-    with pytest.raises(BackendCorrupt, match=f"`etcdpyutl salvage {directory} --data-dir=NEW`") as refused:
+    with pytest.raises(BackendCorrupt, match=f"`etcdpyutl recover {directory} --data-dir=NEW`") as refused:
         run_member(directory, 1)
     assert "add it again" not in str(refused.value)
 
@@ -225,13 +228,13 @@ def test_a_learner_is_not_told_that_it_has_the_last_copy(tmp_path: Path) -> None
     where.snap_dir.mkdir(parents=True)
     head = Snapshot(5, 2, ConfState(voters=[1], learners=[2]), b"")
     finish_log(where, create_log(where, Identity(2, 9)), head, [], HardState(2, 0, 5))
-    with pytest.raises(DataDirectoryError, match="Remove this member from the cluster"):
+    with pytest.raises(DataDirectoryError, match=r"To replace it, .* --join"):
         asyncio.run(embed.start(config, Logger.silent()))
 
 
 def test_the_advice_has_conditions_if_the_size_of_the_cluster_is_unknown(directory: Path) -> None:
     shutil.rmtree(directory / "member" / "wal")
-    with pytest.raises(DataDirectoryError, match=r"has other voting.*add it again.*the only one.*salvage"):
+    with pytest.raises(DataDirectoryError, match=r"has other voting.*add it again.*the only one.*recover"):
         run_member(directory, 1)
 
 
@@ -241,7 +244,7 @@ def test_a_start_that_cannot_decode_a_row_logs_the_way_out(candidate: Kind, tmp_
         backend = Backend.open(server.data_directory / "member" / "snap" / "db")
         backend.put(Bucket.AUTH_USERS, b"user", b"\xff")
         backend.close()
-        with pytest.raises(MemberFailed, match=r"cannot be decoded.*the only one.*etcdpyutl salvage"):
+        with pytest.raises(MemberFailed, match=r"cannot be decoded.*the only one.*etcdpyutl recover"):
             server.start()
 
 

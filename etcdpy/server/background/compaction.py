@@ -34,7 +34,7 @@ BUSY_PAUSE_S_MAX = 1.0
 RATE_S_MIN = 0.1
 STUCK_TEXT = (
     "the revision is compacted, but its records cannot be removed, because the database is damaged. If no "
-    "healthy member can repair it, stop the member and run `etcdpyutl salvage`"
+    "healthy member can repair it, stop the member and run `etcdpyutl recover` on its data and its backup"
 )
 
 

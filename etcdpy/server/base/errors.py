@@ -222,6 +222,6 @@ class UnreadableEntry(Exception):
     def __init__(self, index: int, term: int, reason: Exception) -> None:
         super().__init__(
             f"cannot read the entry with index {index} and term {term}: {reason}. Start a release of etcdpy "
-            "that supports this request. Otherwise remove this member and add it again with an empty data "
-            "directory, or, if it is the only one, run `etcdpyutl salvage`"
+            "that supports this request. Otherwise move this member's data away and add it again with "
+            "--join, or, if it is the only one, run `etcdpyutl recover`"
         )

@@ -39,7 +39,10 @@ if TYPE_CHECKING:
 
     Checked = Callable[[Exception | None], None]
 
-HALTED = "the database is damaged, and the member has halted; `etcdpyutl salvage` recovers a last copy"
+HALTED = (
+    "the database is damaged, and the member has halted; if it has the last copy, run `etcdpyutl recover` on "
+    "its data and its backup"
+)
 
 
 class Guard:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from etcdpy.server.agreement import MANUAL
+from etcdpy.storage.wal.errors import RECOVER, REPLACE
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,8 +16,6 @@ class Obstacle:
     code: str
     text: str
 
-
-_REPLACE: Final = "remove this member from the cluster, and add it again with an empty data directory"
 
 # The doctor of 0.5.0 matches the first text, and the first four words of the second.
 NOT_COMPARED: Final = Obstacle("not-compared", "its data has not been compared since its start")
@@ -35,10 +34,10 @@ SOURCES_DIFFER: Final = Obstacle(
     "sources-differ", f"the data of the other members differs: decide which data is right, {MANUAL}"
 )
 MAINTENANCE_OFF: Final = Obstacle(
-    "maintenance-off", f"--auto-maintenance is off: restart with it, or {_REPLACE}"
+    "maintenance-off", f"--auto-maintenance is off: restart with it, or {REPLACE}"
 )
 UNSUPPORTED: Final = Obstacle(
-    "unsupported", f"etcd and earlier releases of etcdpy cannot send their database: {_REPLACE}"
+    "unsupported", f"etcd and earlier releases of etcdpy cannot send their database: {REPLACE}"
 )
 NOT_SENT: Final = Obstacle(
     "not-sent", "the healthy members cannot send their database: check their logs and this member's peer URL"
@@ -50,7 +49,7 @@ def no_healthy_member(*, is_halted: bool) -> Obstacle:
     return Obstacle(
         "no-healthy-member",
         f"no healthy member is reachable: start one{remove}. "
-        "If no other member has data, run `etcdpyutl salvage` on this one, or restore a backup",
+        f"If no other member has intact data, stop all members and {RECOVER}",
     )
 
 

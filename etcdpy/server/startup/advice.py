@@ -9,11 +9,13 @@ import os
 from shlex import quote
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.storage.wal.errors import ADD_ARCHIVE, REPLACE
+
 if TYPE_CHECKING:
     from pathlib import Path
 
-_REPLACE = "remove this member from the cluster and add it again with an empty data directory"
-_SALVAGE = "etcdpyutl salvage"
+_RECOVER = "etcdpyutl recover"
 _PUT_BACK = "put member/snap/db back if it was moved away"
 
 
@@ -31,7 +33,7 @@ def way_out(
         is_alone: whether the member has the only copy of the data. None if that is unknown.
         has_database: False if the file is missing or outdated, as after an attempt to rebuild it.
     """
-    command = f"{_SALVAGE} {quote(str(data_dir))} --data-dir=NEW"
+    command = f"{_RECOVER} {quote(str(data_dir))} --data-dir=NEW"
     is_log_apart = wal_dir not in (None, data_dir / "member" / "wal")
     if not has_log:
         command += " --allow-missing-log"
@@ -39,12 +41,12 @@ def way_out(
         command += f" --from-wal-dir={quote(str(wal_dir))}"
     if is_log_apart:
         command += " --wal-dir=NEW_WAL_DIR"
-    rescue = f"keep what is intact with `{command}`, or restore a backup"
+    rescue = f"keep what is intact with `{command}`. {ADD_ARCHIVE}"
     if not has_database:
         rescue = f"{_PUT_BACK}. Then {rescue}"
     if is_alone is None:
-        return f"If the cluster has other voting members, {_REPLACE}. If this is the only one, {rescue}"
-    return f"No other member can replace this data: {rescue}" if is_alone else _REPLACE.capitalize()
+        return f"If the cluster has other voting members, {REPLACE}. If this is the only one, {rescue}"
+    return f"No other member can replace this data: {rescue}" if is_alone else f"To replace it, {REPLACE}"
 
 
 def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
@@ -61,16 +63,22 @@ def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
 
 def with_way_out(text: str, data_dir: Path, wal_dir: Path | None) -> str:
     """Append the advice for a cluster of unknown size to an error's text, unless the text has advice."""
-    if _SALVAGE in text or _REPLACE in text.lower():
+    if _RECOVER in text or REPLACE in text:
         return text
     return f"{text.removesuffix('.')}. {way_out(data_dir, wal_dir, is_alone=None)}"
 
 
 def with_database_reminder(text: str, database: Path) -> str:
-    """Append a reminder if the text advises a salvage, and the database is missing.
+    """Append a reminder if the text advises a recovery, and the database is missing.
 
-    An operator moves it away to rebuild it from the log. A salvage without it would lose its keys.
+    An operator moves it away to rebuild it from the log. A recovery without it would lose its keys.
     """
-    if _SALVAGE not in text or _PUT_BACK in text or os.path.exists(database):
+    if _RECOVER not in text or _PUT_BACK in text or os.path.exists(database):
         return text
-    return f"{text.removesuffix('.')}. Before a salvage, {_PUT_BACK}"
+    return f"{text.removesuffix('.')}. Before a recovery, {_PUT_BACK}"
+
+
+def with_archive(text: str, backup_url: str) -> str:
+    """Name the member's archive in the advice, if it has one."""
+    named = f"Add {quote(hide_in_setting(backup_url))} as a second source: this archive may have every write"
+    return text.replace(ADD_ARCHIVE, named) if backup_url else text

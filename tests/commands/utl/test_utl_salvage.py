@@ -519,7 +519,7 @@ def test_restored_member_without_its_snapshots_needs_its_database(
     assert read_member(resolve_layout(str(data), "")).snapshot_index == 1
     assert serve(data).content() == truth.content()
     shutil.rmtree(data / "member/snap")
-    with pytest.raises(LostDatabase, match="etcdpyutl salvage"):
+    with pytest.raises(LostDatabase, match="etcdpyutl recover"):
         serve(data)
     assert "before the raft snapshot at 1" in utl.run("verify", data).output
 

@@ -73,7 +73,7 @@ def test_damaged_key_is_named_and_not_restored(utl: Utl, data: Path) -> None:
     result = utl.run("snapshot", "restore", data / "member/snap/db", "--skip-hash-check", "--data-dir=new")
     assert result.code == 1
     assert f"db is damaged: {reason}" in result.error_text
-    assert "etcdpyutl salvage" in result.error_text
+    assert "etcdpyutl recover" in result.error_text
     assert "disk full" not in result.error_text
 
 
@@ -107,7 +107,7 @@ def test_unreadable_block_is_a_finding(utl: Utl, data: Path) -> None:
             result = utl.run("verify", data)
         assert result.code == 1
         assert "the disk cannot read" in result.output
-        assert "If it is the only member, run `etcdpyutl salvage" in result.error_text
+        assert "If it is the only member, run `etcdpyutl recover" in result.error_text
 
 
 def test_hole_in_the_log_is_a_finding(utl: Utl, data: Path) -> None:

@@ -375,7 +375,7 @@ async def test_an_unreadable_index_page_fails_only_the_requests_that_need_it(tmp
 
 
 @run_async
-async def test_a_physical_compaction_that_meets_an_unreadable_page_fails_and_names_salvage(tmp_path):
+async def test_a_physical_compaction_that_meets_an_unreadable_page_fails_and_names_recover(tmp_path):
     async with damaged(tmp_path) as scene:
         await scene.send(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"c"), pb.DeleteRangeResponse)
         await zero_first_index_page(scene)
@@ -384,7 +384,7 @@ async def test_a_physical_compaction_that_meets_an_unreadable_page_fails_and_nam
             request = pb.CompactionRequest(revision=scene.member.state.store.revision, physical=True)
             code, text = await asyncio.wait_for(scene.expect_error(KV + "Compact", request), 20)
             assert code == Code.DATA_LOSS
-            assert "etcdpyutl salvage" in text
+            assert "etcdpyutl recover" in text
 
 
 @run_async

@@ -31,6 +31,6 @@ def test_a_member_whose_snapshot_has_no_members_is_repaired():
 
 def test_a_member_of_several_that_cannot_start_is_advised_a_replacement():
     cluster = Cluster(auto_maintenance=False)
-    with pytest.raises(BackendCorrupt, match="Remove this member from the cluster") as refused:
+    with pytest.raises(BackendCorrupt, match=r"To replace it, .* --join") as refused:
         cluster.restart(cluster.roles[1], is_unreadable=True)
     assert "restore" not in str(refused.value)

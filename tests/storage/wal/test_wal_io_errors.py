@@ -66,7 +66,7 @@ def test_an_unreadable_segment_is_named(
 ) -> None:
     Log.create(directory, b"who", segment_bytes=SEGMENT_BYTES, files=disk).close()
     monkeypatch.setattr(disk, "read", fail_with_eio)
-    with pytest.raises(UnreadableSegment, match=r"0\.wal: the disk cannot read .* `etcdpyutl salvage"):
+    with pytest.raises(UnreadableSegment, match=r"0\.wal: the disk cannot read .* `etcdpyutl recover"):
         Log.open(directory, SnapshotRecord(), files=disk)
     monkeypatch.setattr(disk, "read", Mock(side_effect=PermissionError(13, "Permission denied")))
     with pytest.raises(PermissionError):
