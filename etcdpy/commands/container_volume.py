@@ -10,7 +10,7 @@ OWN = Path("/var/lib/etcd")
 BITNAMI = Path("/bitnami/etcd")
 MOUNTS = Path("/proc/self/mounts")
 # How the names begin of a member, and of what an unfinished restore by the manual or by `restore.sh` leaves.
-DATA_PREFIXES = ("member", "restored", "salvaged")
+DATA_PREFIXES = ("member", "recovered", "restored", "salvaged")
 
 
 class NeedsImport(Exception):

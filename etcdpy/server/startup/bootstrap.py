@@ -72,7 +72,7 @@ PRIVATE_MODE = 0o700
 # The staging directory in which `etcdpyutl` builds the contents of a data directory.
 STAGING_NAME = "etcdpyutl.tmp"
 # The subdirectories in which the manual prepares new data, because a data directory may be a mount point.
-PREPARED_NAMES = ("restored", "salvaged")
+PREPARED_NAMES = ("recovered", "restored", "salvaged")
 
 # Database key under which the member ID and cluster ID are stored.
 IDENTITY_KEY = b"member"

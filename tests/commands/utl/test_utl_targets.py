@@ -54,10 +54,11 @@ def test_a_second_run_leaves_the_files_of_the_first_alone(tmp_path):
     assert layout.backend.read_text() == "first"
 
 
-def test_no_empty_member_starts_beside_restored_data_that_is_not_in_place(tmp_path):
-    with staged(resolve_layout(str(tmp_path / "restored"), "")):
+@pytest.mark.parametrize("name", ["recovered", "restored"])
+def test_no_empty_member_starts_beside_restored_data_that_is_not_in_place(tmp_path, name):
+    with staged(resolve_layout(str(tmp_path / name), "")):
         pass
-    with pytest.raises(DataDirectoryError, match="has no member, but restored data"):
+    with pytest.raises(DataDirectoryError, match=f"has no member, but {name} data"):
         check_is_usable(resolve_layout(str(tmp_path), ""))
 
 
