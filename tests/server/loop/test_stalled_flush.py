@@ -180,15 +180,16 @@ def stall_for(cluster, process, seconds):
     return is_stalled
 
 
-def test_equally_slow_disks_cause_at_most_two_elections_in_five_minutes(cluster):
+@pytest.mark.parametrize("seconds", [30, pytest.param(300, marks=pytest.mark.slow)])
+def test_equally_slow_disks_cause_at_most_two_elections(cluster, seconds):
     """The worst case: the members stall in turn, so the others always look healthy."""
-    term, end, turns = cluster.elect().node.term, cluster.clock.now + 300, cycle(cluster.processes)
+    term, end, turns = cluster.elect().node.term, cluster.clock.now + seconds, cycle(cluster.processes)
     while cluster.clock.now < end:
         assert stall_for(cluster, cluster.elect(), 5)
         assert stall_for(cluster, next(turns), 4)
     leader = cluster.elect()
     assert leader.node.term - term <= 2
-    stall_for(cluster, leader, 61)
+    stall_for(cluster, leader, 20)
     assert cluster.elect() is not leader, "a disk that hangs is worse than a slow one"
 
 
