@@ -64,6 +64,12 @@ def test_numbers_of_a_rewritten_export():
     assert parse_key_file(text, "etcdctl").values == {b"a": b"b"}
 
 
+def test_lines_that_only_resemble_mistakes():
+    text = b'A=C:\\apps\\\nB=host=a port=1\nexport C="a b=1" # c=2\nD="AAAA\nBB=="\nexport E=1 # b=2 \\\n'
+    values = [b"C:\\apps\\", b"host=a port=1", b"a b=1", b"AAAA\nBB==", b"1"]
+    assert list(parse_key_file(text, "env").values.values()) == values
+
+
 def test_values_of_an_env_file():
     text = b'A=${HOME}\nB=\'C:\\new\'\nC=#fff\nD=a=b\nE="a\\tb # c"\nF="C:\\\\new"\n'
     values = [b"${HOME}", rb"C:\new", b"#fff", b"a=b", b"a\tb # c", rb"C:\new"]
@@ -85,6 +91,9 @@ def test_values_of_an_env_file():
         ("tree", "{\u201ca\u201d: 1}", "line 1: .*curved quotes"),
         ("tree", "a:\n  b:\u00a0secret\n  c: 1\n", "line 2: .*invisible"),
         ("tree", "a:\n  b:secret\n", "line 2: .*a space after the colon"),
+        ("tree", "a: 1\nb: {secret}\n", "line 2: a name in braces has no value"),
+        ("tree", "a: {b:secret, c:1}\n", "line 1: a name in braces has no value"),
+        ("tree", "a: {b: one,secret}\n", "line 1: a name in braces has no value"),
         ("tree", "{a: " * 100_000, "line 1: .*nested too deeply"),
         ("tree", '{"a": ' * 100_000, "line 1: .*nested too deeply"),
         ("env", "# note\n", "line 1: the file is empty"),
@@ -94,6 +103,12 @@ def test_values_of_an_env_file():
         ("env", "A=1\nA=secret\n", 'line 2: duplicate key "A"'),
         ("env", 'A="1\n2"\nB="secret\nC="3"\n', "line 3: the quotes are not closed"),
         *(("env", f"{name}=secret", "line 1: expected a name") for name in ("", ";A", "//A", "set A", '"A"')),
+        ("env", "A:=secret\n", "line 1: expected a name"),
+        ("env", "A=one \\\n  b=secret\n", "line 1: a backslash does not continue"),
+        ("env", "export A=1 B=secret\n", "line 1: .*a line of its own"),
+        ("env", "A=AAAA\nsecret==\n", "line 2: .*rest of a value"),
+        ("env", 'A="secret\nB=1\nC="#fff"\n', "line 1: the quotes are not closed"),
+        ("env", "A='C:\\secret\\'\nB=1\n# the users'\n", "line 1: .*escapes the closing quote"),
         ("env", "A= #secret\n", "line 1: the value is read as a comment"),
         ("env", "A=\u201csecret\u201d\n", "line 1: .*curved quote"),
         ("env", 'A="C:\\secret\\new"\n', "line 1: .*use single quotes"),
@@ -235,6 +250,14 @@ def test_refused_flags(flags, error, tmp_path):
         target_of(tmp_path, flags)
 
 
+def test_a_key_that_the_export_has_is_not_pruned(tmp_path):
+    (tmp_path / "file").write_text(CONSUL)
+    with pytest.raises(CommandError, match="would write db/port to db/db/port, and delete"):
+        target_of(tmp_path / "file", "--format=consul --prune --dest-prefix=db/")
+    (tmp_path / "file").write_text(CONSUL.replace("motd", "port"))
+    assert target_of(tmp_path / "file", "--format=consul --prune --dest-prefix=db/").value_of(b"db/port")
+
+
 @pytest.mark.parametrize(
     ("text", "flags", "warning"),
     [
@@ -249,6 +272,7 @@ def test_refused_flags(flags, error, tmp_path):
         ("a=b", "--format=env --dest-prefix=/app", "a becomes /appa"),
         ("prefix: /app/\nkeys: {a: b, /app/c: d}", "", "/app/c becomes /app//app/c"),
         ("prefix: app/\nkeys: {a: b, app/c: d}", "--dest-prefix=new/", "app/c becomes new/app/c"),
+        ("db/: {a: b}", "--format=tree --dest-prefix=/app/", '"db//a"'),
         ("app: {a: b}", "--format=tree --dest-prefix=/app/", "app/a becomes /app/app/a"),
         ("prefix: /app/\nkeys: {a: b}", "--format=tree --dest-prefix=/app/", "looks like a dump"),
         (CONSUL.replace(": 0", ": 42", 1), "--format=consul", "those of 1 key are not stored"),

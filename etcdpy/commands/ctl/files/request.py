@@ -16,9 +16,10 @@ from etcdpy.commands.ctl.files.file_plan import FileTarget
 from etcdpy.commands.ctl.files.key_file import FORMATS, STANDARD_INPUT, read_key_file, source_name
 from etcdpy.commands.ctl.files.prefixes import warn, warn_about_destination
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from etcdpy.commands.commandline.parser import Options
 
@@ -50,18 +51,25 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     if prunes and not file.values:
         problem = "--prune would delete the whole prefix; use `del --prefix` for that"
         raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
-    if prunes and options.text("format") in _EXPORTS and all(key.startswith(prefix) for key in file.values):
-        raise CommandError(
-            "the export's keys already begin with --dest-prefix, so it would be doubled, and --prune would "
-            "delete the originals; leave out both flags, or use a file from `dump`",
-            EXIT_BAD_ARGUMENTS,
-        )
+    if prunes and options.text("format") in _EXPORTS:
+        _check_keeps_originals(file.values, prefix)
     for problem in file.warnings:
         warn(problem)
     warn_about_destination(file, prefix, prunes=prunes)
     return FileTarget(
         prefix, file.values, prunes, only_creates, file.skipped, file.skip_reason, file.skips_hidden_names
     )
+
+
+def _check_keeps_originals(keys: Collection[bytes], prefix: bytes) -> None:
+    """Raise CommandError if `--prune` would delete a key of an export, as when the prefix is its source."""
+    for key in keys:
+        if key.startswith(prefix) and key.removeprefix(prefix) not in keys:
+            raise CommandError(
+                f"--dest-prefix and --prune would write {key_label(key)} to {key_label(prefix + key)}, and "
+                "delete the original; leave out both flags, or use a file from `dump`",
+                EXIT_BAD_ARGUMENTS,
+            )
 
 
 def _check_format(options: Options) -> str:

@@ -34,6 +34,7 @@ class Token(NamedTuple):
     line: int
     text: str = ""
     is_unquoted: bool = False
+    has_braces: bool = False
 
 
 class FileError(Exception):

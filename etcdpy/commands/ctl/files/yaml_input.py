@@ -70,7 +70,7 @@ def _node_token(event: Any, line: int) -> Token:
         return Token(kind, line, event.value, not event.style)
     if isinstance(event, yaml.SequenceStartEvent):
         raise FileError(line, LIST_PROBLEM)
-    return Token(Kind.MAP, line)
+    return Token(Kind.MAP, line, has_braces=bool(event.flow_style))
 
 
 def _lines_with_comment_as_value(text: str) -> Iterator[int]:

@@ -26,7 +26,7 @@ _QUOTED_VALUE: Final = re.compile(
 )
 # NUL and U+FEFF are left over where files were concatenated. The others can hide the end of a line.
 _FORBIDDEN: Final = re.compile("[\0\x0b\x0c\x1a\x85\u2028\u2029\ufeff]")
-_NAME: Final = re.compile(r"(?!//)[\w./][\w./:-]*")
+_NAME: Final = re.compile(r"(?!//)[\w./][\w./:-]*(?<!:)")
 # The library accepts these values, although the author meant something else.
 _MISREAD_VALUES: Final = (
     (re.compile(r"[ \t]+#[^\s#]"), 'the value is read as a comment; put it in quotes, or write ""'),
@@ -35,7 +35,20 @@ _MISREAD_VALUES: Final = (
         re.compile(r'\s*"[A-Za-z]:(?=\\[^\\])[^"]*\\[abfnrtv]'),
         "a backslash in this path is read as an escape sequence; use single quotes",
     ),
+    (
+        re.compile(r"""\s*+(?!["'])[^#\n]* \\$"""),
+        "a backslash does not continue a line; put the value in quotes",
+    ),
+    (re.compile(r"=\s*\Z"), "this looks like the rest of a value in base64; put the whole value in quotes"),
+    # In these two, the value would swallow the next lines.
+    (re.compile(r"""\s*(["'])[^"'\n]*+\n[^"']*=\1#"""), "the quotes are not closed"),
+    (
+        re.compile(r"""\s*(["'])[^"'\n]*(?<!\\)\\\1\n"""),
+        "the backslash escapes the closing quote; double it",
+    ),
 )
+# A shell sets both variables of `export A=1 B=2`.
+_SEVERAL_EXPORTS: Final = re.compile(r"""\s*export\s+\w+=[^\s"']*[ \t]+(export[ \t]+)?\w+=""")
 
 
 def parse_env(text: str, show_line: Callable[[int], None]) -> KeyFile:
@@ -72,9 +85,11 @@ def _name_and_value(binding: Binding, line: int) -> tuple[bytes, bytes]:
     if not equals or (binding.value is None and not binding.error):
         raise FileError(line, "expected NAME=value; start a comment with #, and put several lines in quotes")
     if not _NAME.fullmatch(binding.key or re.sub(r"^export\s+", "", name.strip())):
-        raise FileError(line, "expected a name of letters, digits and _ . / : - before the =")
+        raise FileError(line, "expected a name of letters, digits and _ . / : - before the =, and no :=")
     if binding.key is None or binding.value is None:
         raise FileError(line, "the quotes are not closed, or text follows them")
+    if _SEVERAL_EXPORTS.match(binding.original.string):
+        raise FileError(line, "give each variable a line of its own, or put the value in quotes")
     for start, problem in _MISREAD_VALUES:
         if start.match(typed):
             raise FileError(line, problem)

@@ -29,6 +29,11 @@ _MISREAD_NAMES: Final = (
 )
 # YAML reads an indented `port:5432` or `port = 5432` as the value of the name above it.
 _ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
+# YAML reads `{PASSWORD}`, `{port:5432}` and the `b` in `{hosts: a,b}` as names with empty values.
+_NAME_WITHOUT_VALUE: Final = (
+    "a name in braces has no value; put a space after each colon, "
+    "and quotes around a value that is empty or has braces or commas"
+)
 
 
 def parse_tree(text: str, show_line: Callable[[int], None]) -> KeyFile:
@@ -40,24 +45,27 @@ def parse_tree(text: str, show_line: Callable[[int], None]) -> KeyFile:
     if root.kind is not Kind.MAP:
         raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
     file = KeyFile()
-    for line, name, value in _leaves(
-        tokens, b"", 1, SizeLimit("the joined names and the values", FILE_BYTES_MAX)
-    ):
+    limit = SizeLimit("the joined names and the values", FILE_BYTES_MAX)
+    for line, name, value in _leaves(tokens, root, b"", 1, limit):
         file.add(line, name, value)
         show_line(line)
     next(tokens, None)  # raises an error for whatever follows the map
     if {name.partition(b"/")[0] for name in file.values} == {b"prefix", b"keys"}:
         file.warnings.append("the file looks like a dump, which is read without --format")
+    if doubled := next((name for name in file.values if b"//" in name.replace(b"://", b"")), None):
+        file.warnings.append(f"names are joined with /, and {quote_name(doubled)} has two in a row")
     return file
 
 
 def _leaves(
-    tokens: Iterator[Token], folder: bytes, level: int, limit: SizeLimit
+    tokens: Iterator[Token], opening: Token, folder: bytes, level: int, limit: SizeLimit
 ) -> Iterator[tuple[int, bytes, bytes]]:
     """Yield the line, the joined name and the value of each key in the open map."""
     seen: set[str] = set()
     for token, start in map_entries(tokens):
         _check_entry(token, start)
+        if opening.has_braces and start.kind is Kind.NOTHING:
+            raise FileError(token.line, _NAME_WITHOUT_VALUE)
         name, value = folder + token_bytes(token), token_bytes(start)
         limit.add(len(name) + len(value))  # a long name of a map is repeated in each of its keys
         if token.text in seen:  # other programs would drop the first of two maps
@@ -68,7 +76,7 @@ def _leaves(
         elif level == LEVELS_MAX:
             raise FileError(start.line, f"the maps are nested too deeply; the limit is {LEVELS_MAX} levels")
         else:
-            yield from _leaves(tokens, name + b"/", level + 1, limit)
+            yield from _leaves(tokens, start, name + b"/", level + 1, limit)
 
 
 def _check_entry(token: Token, value: Token) -> None:
