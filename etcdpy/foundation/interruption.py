@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 __all__ = ["DeferredSignals"]
 
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+# These end the process too, unless the program uses them for something else.
+_RARE_SIGNALS: Final = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM)
 
 
 class Interrupted(KeyboardInterrupt):
@@ -29,7 +31,8 @@ class DeferredSignals:
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
-            for number in SIGNALS:
+            unused = [number for number in _RARE_SIGNALS if signal.getsignal(number) == signal.SIG_DFL]
+            for number in (*SIGNALS, *unused):
                 # A signal that is already ignored, as under nohup, stays ignored.
                 if signal.getsignal(number) not in (signal.SIG_IGN, None):
                     self._previous[number] = signal.signal(number, self._receive)

@@ -9,9 +9,10 @@ import sys
 
 import pytest
 
-from etcdpy.client import Client
+from etcdpy.client import Client, rpcs
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl.main import main
+from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.test_ctl_files import LOW, OPERATIONS, TWENTY
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.rolling_back import PATIENT
@@ -77,7 +78,7 @@ def apply_disturbed(scene, statement, setup=""):
 @pytest.mark.parametrize(
     ("setup", "statement", "code", "written"),
     [
-        ("", "send('SIGHUP', 'SIGHUP', 'SIGTERM')", 5, OPERATIONS),
+        ("", "send('SIGHUP', 'SIGHUP', 'SIGTERM', 'SIGUSR1', 'SIGUSR2', 'SIGALRM')", 5, OPERATIONS),
         pytest.param(
             "signal.signal(signal.SIGHUP, signal.SIG_IGN)", "send('SIGHUP')", 0, 20, marks=pytest.mark.slow
         ),
@@ -158,3 +159,12 @@ def test_only_a_missing_permission_is_a_problem_and_an_audited_refusal(scene, se
     scene.save(other="1")
     assert [one["kind"] for one in scene.report(ALICE, "--dry-run")["problems"]] == ["permission"]
     assert json.loads(refusals("/second-marker")[0])["probe"]
+
+
+def test_an_edit_outlasts_its_token(scene, monkeypatch):
+    scene.put(k="old")
+    monkeypatch.setenv("VISUAL", "echo new >")
+    request = pb.AuthUserChangePasswordRequest(name="root", password=PASSWORD)  # this ends the user's tokens
+    scene.on_write.append(lambda send: (scene.client.call(rpcs.USER_CHANGE_PASSWORD, request), send())[1])
+    scene.ctl(ROOT, "edit", f"{scene.prefix}k")
+    assert (scene.keys, scene.on_write) == ({"k": "new"}, [])

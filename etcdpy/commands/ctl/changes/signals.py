@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.changes.writer import PlanWriter
 
 # Windows has only the first two, and SIGBREAK.
-_NAMES: Final = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGBREAK")
+_NAMES: Final = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGBREAK")
 _ABORTED: Final = (
     b"\nError: interrupted again, so the outcome is unknown; `etcdpyctl history` shows what was written\n"
 )
