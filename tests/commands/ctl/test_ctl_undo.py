@@ -2,6 +2,7 @@
 
 import json
 import signal
+from contextlib import closing
 
 import pytest
 
@@ -10,11 +11,14 @@ from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import apply_environment
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.main import ROOT
+from etcdpy.commands.ctl.rollback.merge import merge
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
 from tests.commands.ctl.test_ctl_files import LOW, TWENTY
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.histories import history, history_text
@@ -92,7 +96,21 @@ def test_a_write_during_a_revert_is_a_conflict(scene):
 def test_an_interrupted_revert_resumes(scene):
     output = scene.deploy(TWENTY)
     scene.before_write(lambda: scene.handlers[signal.SIGTERM](signal.SIGTERM, None))
-    assert scene.paste(scene.paste(output, code=5)["command"])["keys"] == {"deleted": list(TWENTY)}
+    first = scene.paste(output, code=5)
+    second = scene.paste(first["command"])
+    assert (first["notes"], second["keys"]) == ([], {"deleted": list(TWENTY)})
+    assert second["notes"] == ["Undoing covers only this run, and not the 8 keys already put back before it."]
+
+
+def test_the_merge_reads_its_states_as_streams():
+    def state(value):
+        for number in range(100):
+            assert number - plan.count(KeyState.PENDING) <= 2
+            yield KeyValue(key=b"%03d" % number, value=value)
+
+    with closing(Plan()) as plan:
+        merge(plan, state(b"old"), state(b"new"), state(b"new"))
+        assert plan.count(KeyState.PENDING) == 100
 
 
 def test_printed_commands_name_the_cluster_of_the_variable(scene, monkeypatch):

@@ -69,6 +69,7 @@ class PlanReport(ABC):
         self.outcome = "unchanged"
         self.revert_command: str | None = None
         self.undo_notes: list[str] = []
+        self._done_earlier = 0
         self._endpoints = list(map(hide_in_setting, history.client.settings.endpoints))
         self._is_read_only = any(map(history.client.options.values.get, ("dry-run", "check")))
 
@@ -97,6 +98,9 @@ class PlanReport(ABC):
                 "An argument cannot contain the byte 0, so the command has a shorter prefix. "
                 "Read its preview."
             )
+        if self._done_earlier:
+            keys = f"{count_text(self._done_earlier, 'key')} already {self.done.lower()}"
+            self.undo_notes.append(f"Undoing covers only this run, and not the {keys} before it.")
         if is_mixed:
             self.undo_notes.append(
                 "Other clients wrote between the transactions. Undoing may revert their writes too."
@@ -112,6 +116,7 @@ class PlanReport(ABC):
 
     def show_preview(self, transactions: int, *, is_asking: bool) -> None:
         """List the keys that would be written and the keys that would be skipped."""
+        self._done_earlier = self.plan.count(KeyState.RESTORED)
         if self.is_json and not is_asking:
             return
         keys_max = ASKED_KEYS_MAX if is_asking else None
