@@ -77,7 +77,7 @@ class BackgroundClient(threading.Thread):
 
     def check(self) -> None:
         """Stop the client, and fail if it had an error or a slow call."""
-        has_finished = self._has_enough_calls.wait(RECOVERY_SECONDS_MAX)
+        has_finished = self._has_enough_calls.wait(BACKGROUND_CALLS_MIN * WAIT_SECONDS_MAX)
         self._ended.set()
         self.join(RECOVERY_SECONDS_MAX)
         assert not self.errors, self.errors

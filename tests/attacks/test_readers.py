@@ -45,7 +45,7 @@ def test_continuous_hashes(under_attack: AttackedServer) -> None:
             client.hash_kv()
             client.call(pb.HashRequest())
         for _ in range(CALLS):
-            peer = HTTPConnection(f"127.0.0.1:{server.peer_port}", timeout=20)
+            peer = HTTPConnection(f"127.0.0.1:{server.peer_port}", timeout=60)
             peer.request("GET", "/members/hashkv", body=b'{"revision":0}')
             assert peer.getresponse().status == 200
             peer.close()

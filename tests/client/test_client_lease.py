@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.servers import Etcd
     from tests.client.lease_clock import LeaseClock
 
-TIMEOUT_S = 10.0
+TIMEOUT_S = 30.0
 
 
 def test_lease_is_granted_renewed_and_revoked(client: Client) -> None:

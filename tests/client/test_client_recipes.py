@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.servers import Etcd
 
-TIMEOUT_S = 10.0
+TIMEOUT_S = 30.0
 
 
 @pytest.fixture

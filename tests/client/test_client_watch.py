@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.servers import Etcd
 
-TIMEOUT_S = 10.0
+TIMEOUT_S = 60.0
 
 
 @pytest.fixture

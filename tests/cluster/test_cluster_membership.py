@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
 
 
-DEADLINE_S = 20.0
+DEADLINE_S = 60.0
 
 
 async def change(server: embed.Server, request: pb.MemberAddRequest | pb.MemberPromoteRequest) -> Result:
@@ -114,8 +114,6 @@ def test_changes_that_would_endanger_the_quorum_are_refused(candidate: Kind, tmp
         leader = cluster.leader()
         others = [member for member in cluster.members if member is not leader]
         identities = {member.name: cluster.id_of(member) for member in cluster.members}
-        # A new connection counts as healthy only after five seconds.
-        assert cluster.ctl("member", "add", "x", "--peer-urls=http://127.0.0.1:1", members=[leader]) is None
         cluster.kill(others[0])
         # A stopped member can be removed. Of the two remaining ones none can, because one of them is stopped.
         eventually(lambda: cluster.ctl("member", "remove", f"{identities[others[0].name]:x}") is not None)

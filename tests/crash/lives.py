@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from etcdpy.embed import Server
     from etcdpy.server.snapshots import SnapshotReader
 
-WAIT_S = 20.0
+WAIT_S = 60.0
 SEGMENT_BYTES = 4096
 LONG_KEY = b"long" * 200
 MAINTENANCE = (Action.COMPACT, Action.DEFRAGMENT, Action.CLEAR_ALARM)

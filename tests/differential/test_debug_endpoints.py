@@ -26,7 +26,7 @@ OTHER_ORIGIN = "http://b.example"
 CORS_FLAGS = (f"--cors={ORIGIN}", "--host-whitelist=127.0.0.1,b.example")
 FLAGS = ("--enable-pprof", *CORS_FLAGS)
 PROFILES = ("cmdline", "goroutine", "heap?seconds=1", "threadcreate", "profile?seconds=1")
-SECONDS_MAX = 20
+SECONDS_MAX = 60
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-SECONDS_MAX = 20.0
+SECONDS_MAX = 60.0
 _IDENTITY = re.compile(r'"(cluster_id|member_id|raft_term|ID|leader)":"\d{15,}"|"raft_term":"\d+"')
 _STRING_OR_SPACE = re.compile(r'("(?:[^"\\]|\\.)*")|(?<=,) ')
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-SECONDS_MAX = 10.0
+SECONDS_MAX = 60.0
 
 
 def exchange(server: Server, path: str, texts: list[str], count: int, **options: Any) -> list[Any]:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-SECONDS_MAX = 20.0
+SECONDS_MAX = 60.0
 # Long enough for the write of a waiter's key on a busy machine.
 DEADLINE_SECONDS = 3.0
 LEASE_SECONDS = 600

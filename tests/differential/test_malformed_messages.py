@@ -10,7 +10,7 @@ import pytest
 if TYPE_CHECKING:
     from tests.support.server import Server
 
-SECONDS_MAX = 10
+SECONDS_MAX = 60
 # The first field has a length without the bytes that it announces.
 MALFORMED = b"\x0a\xff"
 

@@ -345,7 +345,7 @@ def run_etcdctl(program: str, endpoint: str, line: str) -> tuple[int, str, str]:
         [program, "--endpoints", f"http://{endpoint}", *line.split()],
         capture_output=True,
         text=True,
-        timeout=20,
+        timeout=60,
         check=False,
         env=clean_environment(ETCDCTL_API="2"),
     )

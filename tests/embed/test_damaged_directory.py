@@ -52,7 +52,7 @@ def run_member(directory: Path, puts: int, token: str = "etcd-cluster", snapshot
                 request = pb.PutRequest(key=b"%d" % number)
                 done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
                 server.member.propose("put", request.SerializeToString(), done.set_result)
-                await asyncio.wait_for(done, 10)
+                await asyncio.wait_for(done, 60)
             if puts > snapshot_count:
                 await wait_until(lambda: list(layout(config).snap_dir.glob("*.snap")))
         finally:

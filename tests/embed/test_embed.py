@@ -26,7 +26,7 @@ async def call(channel: grpc.aio.Channel, path: str, request: object, response: 
         request_serializer=lambda message: message.SerializeToString(),
         response_deserializer=response.FromString,
     )
-    return await method(request, timeout=10)
+    return await method(request, timeout=60)
 
 
 async def put(channel: grpc.aio.Channel, key: bytes, value: bytes) -> pb.PutResponse:
@@ -177,7 +177,7 @@ def test_failed_backend_write_stops_the_member_and_loses_nothing(
                 with monkeypatch.context() as patched:
                     patched.setattr("etcdpy.storage.backend.backend.write_batch", raise_backend_full)
                     await put(channel, b"k", b"acknowledged")
-                    error = await asyncio.wait_for(asyncio.shield(server.failed), 10)
+                    error = await asyncio.wait_for(asyncio.shield(server.failed), 60)
                     assert isinstance(error, BackendFull)
                     with pytest.raises(grpc.aio.AioRpcError, match="server stopped"):
                         await put(channel, b"k", b"refused")
@@ -212,7 +212,7 @@ def test_internal_error_while_applying_stops_the_member(
                     patched.setattr("etcdpy.state.mvcc.txn.WriteTxn.put", raise_error)
                     with pytest.raises(grpc.aio.AioRpcError):
                         await put(channel, b"k", b"v")
-                    error = await asyncio.wait_for(asyncio.shield(server.failed), 10)
+                    error = await asyncio.wait_for(asyncio.shield(server.failed), 60)
                     assert isinstance(error, AssertionError)
         finally:
             await server.stop()

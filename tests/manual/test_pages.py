@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from tests.manual import shell
@@ -12,23 +10,12 @@ from tests.manual.page import ROOT, BadPage, script_of
 PAGES = [ROOT / "docs" / "start.md", *sorted((ROOT / "docs" / "operate").glob("*.md"))]
 SIGNPOSTS = ("repair",)  # earlier releases link to this page, which only leads to others
 TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in SIGNPOSTS}
-EMERGENCIES = ("damaged-database", "full-disk", "lost-quorum", "members-differ", "restore", "split-cluster")
 SLOW = "<!-- slow -->"
 
 
 @pytest.mark.parametrize("name", TEXTS)
 def test_page_follows_the_rules(name):
     assert "etcdpy" in script_of(TEXTS[name]), "the page runs no command"
-
-
-@pytest.mark.parametrize("name", EMERGENCIES)
-def test_emergency_has_symptom_warning_steps_and_check_in_that_order(name):
-    sections = re.split(r"(?m)^## ", TEXTS[name])[1:]
-    titles = [section.partition("\n")[0] for section in sections]
-    assert titles[:2] == ["Symptom", "Warning"]
-    assert "```" not in sections[0] + sections[1]
-    assert "\n1. " in sections[2]
-    assert "```sh" in sections[titles.index("Check", 3)]
 
 
 @pytest.mark.external

@@ -57,7 +57,7 @@ def run_etcdctl(server: Server, *arguments: str) -> str:
 
 
 def fetch(server: Server) -> tuple[bytes, str]:
-    with urllib.request.urlopen(f"http://127.0.0.1:{server.peer_port}/members", timeout=10) as answer:
+    with urllib.request.urlopen(f"http://127.0.0.1:{server.peer_port}/members", timeout=60) as answer:
         return answer.read(), answer.headers["X-Etcd-Cluster-ID"]
 
 

@@ -77,7 +77,7 @@ def write_flushed_part(etcd: Server) -> int:
         write_keys(client)
         for path, form in (("directory/key", b"value=one"), ("empty", b"dir=true")):
             request = urllib.request.Request(f"http://{etcd.endpoint}/v2/keys/{path}", form, method="PUT")
-            urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10).close()
+            urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60).close()
         for user, role in (("root", "root"), ("alice", "reader")):
             client.user_add(user, ROOT["password"])
             client.role_add(role)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from .server import Server
 
-COMMAND_SECONDS_MAX = 20.0
+COMMAND_SECONDS_MAX = 60.0
 
 # Ids, indexes and times of a server, in etcdctl's three text formats.
 MASKS = tuple(

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from .programs import Kind
 
-FOLLOW_SECONDS_MAX = 20.0
+FOLLOW_SECONDS_MAX = 60.0
 SERVER_FLAGS = (
     "--initial-advertise-peer-urls=http://127.0.0.1:2",
     "--initial-cluster=default=http://127.0.0.1:2",

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from .server import Server
     from .watch_recorder import WatchLog
 
-ARRIVAL_SECONDS_MAX = 15.0
+ARRIVAL_SECONDS_MAX = 60.0
 HASHES_AT_END = 40
 
 

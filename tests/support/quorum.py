@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from .programs import Kind
 
-SECONDS_MAX = 30.0
+SECONDS_MAX = 60.0
 
 
 class MixedCluster(ForkingCluster):

@@ -15,7 +15,7 @@ CODES = (
     *("PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE"),
     *("UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED"),
 )
-SECONDS_MAX = 20.0
+SECONDS_MAX = 60.0
 
 
 def raw_call(endpoint: str, path: str, message: bytes = b"", *fields: tuple[str, str]) -> Refusal:

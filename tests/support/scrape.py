@@ -6,7 +6,7 @@ import re
 import urllib.request
 from dataclasses import dataclass, field
 
-SECONDS_MAX = 10.0
+SECONDS_MAX = 60.0
 _SAMPLE = re.compile(r"(?P<name>[a-zA-Z_:][\w:]*)(?:\{(?P<labels>.*)\})? (?P<value>\S+)$")
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 

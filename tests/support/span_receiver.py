@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from opentelemetry.proto.common.v1.common_pb2 import KeyValue
 
-SECONDS_MAX = 20.0
+SECONDS_MAX = 60.0
 
 
 class SpanReceiver(TraceServiceServicer):  # type: ignore[misc]  # the generated class has no types

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
-DEADLINE_S = 20
+DEADLINE_S = 60
 
 
 @pytest.fixture(params=LOOPS)

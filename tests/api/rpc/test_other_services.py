@@ -329,5 +329,5 @@ class TestHealth:
 
 
 async def status_of(call: Any) -> int:
-    message = await asyncio.wait_for(call.read(), 10)
+    message = await asyncio.wait_for(call.read(), 60)
     return HealthCheckResponse.FromString(message).status

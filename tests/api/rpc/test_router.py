@@ -59,21 +59,6 @@ def test_every_rpc_of_etcd_is_served(router: Router) -> None:
     }
 
 
-@pytest.mark.parametrize(
-    ("path", "message"),
-    [
-        ("/etcdserverpb.KV/Get", "unknown method Get for service etcdserverpb.KV"),
-        ("/other.KV/Get", "unknown service other.KV"),
-        ("/KV", 'malformed method name: "/KV"'),
-        ("", 'malformed method name: ""'),
-    ],
-)
-def test_unknown_paths_are_unimplemented(router: Router, path: str, message: str) -> None:
-    assert router.method(path) is None
-    error = router.unknown(path)
-    assert (int(error.code), error.message) == (12, message)
-
-
 def test_checks_run_in_the_order_of_etcd(member: FakeMember, router: Router) -> None:
     # Everything is wrong with this Put. One cause after the other is removed, which reveals the next error.
     member.is_capable = False

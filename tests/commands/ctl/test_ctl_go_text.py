@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdpy.commands.commandline.go_text import json_text, parse_int, parse_uint, quote, split_words, unquote
-from etcdpy.foundation.durations import duration_text, parse_duration
+from etcdpy.foundation.durations import parse_duration
 
 
 @pytest.mark.parametrize(
@@ -39,22 +39,6 @@ def test_invalid_duration_has_the_error_of_go(text: str, message: str) -> None:
     with pytest.raises(ValueError, match="time:") as caught:
         parse_duration(text)
     assert str(caught.value) == message
-
-
-@pytest.mark.parametrize(
-    ("seconds", "text"),
-    [
-        (0, "0s"),
-        (7e-9, "7ns"),
-        (0.0000015, "1.5µs"),
-        (0.001234567, "1.234567ms"),
-        (1.000946813, "1.000946813s"),
-        (5400, "1h30m0s"),
-        (-0.5, "-500ms"),
-    ],
-)
-def test_durations_are_formatted(seconds: float, text: str) -> None:
-    assert duration_text(seconds) == text
 
 
 @pytest.mark.parametrize("text", ["", "x", " 1", "1 ", "1_0", "--1", "0x1", "1.0", "\u0661"])

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-WAIT_S = 20.0
+WAIT_S = 60.0
 WATCHERS = 1000
 STREAMS = 20
 

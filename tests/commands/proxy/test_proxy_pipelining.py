@@ -45,7 +45,7 @@ def test_renewals_are_pipelined_up_to_a_limit_and_answered_in_order(patient_memb
     with member.holding():
         for lease in (*ids, None):
             leases.put(lease)
-        eventually(lambda: member.received("LeaseKeepAlive") == UNANSWERED_MAX)
+        eventually(lambda: member.received("LeaseKeepAlive") == UNANSWERED_MAX, 120)
         assert member.count("grpc_server_started_total", "LeaseKeepAlive") == STREAMS_MAX
     assert [(one.ID, one.TTL) for one in responses] == [(one, 600 if one == 7 else 0) for one in ids]
 

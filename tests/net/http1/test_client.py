@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from etcdpy.net.http1.messages import Request
 
-SECONDS = 10.0
+SECONDS = 60.0
 
 
 async def echo(request: Request) -> Response:

@@ -12,7 +12,7 @@ from etcdpy.net.http1.messages import Request, Response
 from etcdpy.net.http1.server import HttpServer
 from tests.support.loopback import needs_more_addresses
 
-SECONDS_MAX = 5
+SECONDS_MAX = 60
 
 
 async def respond(request: Request) -> Response:

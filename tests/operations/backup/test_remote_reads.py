@@ -81,7 +81,7 @@ def test_segments_are_read_at_the_same_time(server):
             both.wait()
 
     waiting = [name for name in sorted(server.files) if "/log/" in name][-2:]
-    server.before, both = meet, threading.Barrier(2, timeout=20)
+    server.before, both = meet, threading.Barrier(2, timeout=60)
     assert backup_json("restore", server.url, "--data-dir=new", "--retry-timeout=0")["warnings"] == []
     assert (waiting, both.broken) == ([], False)
 

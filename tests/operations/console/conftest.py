@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.servers import Etcd
 
 # A step that takes longer hangs.
-STEP_SECONDS_MAX = 15.0
+STEP_SECONDS_MAX = 60.0
 
 
 @pytest.fixture(scope="module")

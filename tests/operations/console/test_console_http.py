@@ -44,7 +44,7 @@ class Page(NamedTuple):
 
 def send(etcd: Etcd, method: str, path: str, body: object = None, **headers: str) -> Page:
     """Send a request with exactly this path. `body` is sent as JSON, unless it is bytes."""
-    connection = HTTPConnection(etcd.host, etcd.port, timeout=10)
+    connection = HTTPConnection(etcd.host, etcd.port, timeout=60)
     data = body if isinstance(body, bytes) or body is None else json.dumps(body).encode()
     connection.request(method, path, data, headers)
     response = connection.getresponse()
@@ -172,7 +172,7 @@ def test_calls_need_the_rights_of_a_user(etcd: Etcd, etcd_client: Client) -> Non
     for name in ("activity", "findings", "usage", "versions", "members/1/maintenance/status"):
         page = send(etcd, "POST", f"/console/{name}", allowed)
         assert json.loads(page.body)["message"] == "etcdserver: user name is empty"
-    token = read_token(HTTPConnection(etcd.host, etcd.port, timeout=10), "alice")
+    token = read_token(HTTPConnection(etcd.host, etcd.port, timeout=60), "alice")
     assert send(etcd, "POST", "/console/activity", {}, Authorization=token).status == 200
     assert send(etcd, "POST", "/console/versions", allowed, Authorization=token).status == 200
     page = send(etcd, "POST", "/console/versions", secret, Authorization=token)

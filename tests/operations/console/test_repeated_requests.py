@@ -40,7 +40,7 @@ def test_directory_is_deleted_once_if_the_response_is_lost(etcd, etcd_client, ne
 
 def test_request_id_is_accepted_once(etcd, etcd_client):
     def put(headers):
-        connection = HTTPConnection(etcd.host, etcd.port, timeout=10)
+        connection = HTTPConnection(etcd.host, etcd.port, timeout=60)
         connection.request("POST", "/v3/kv/put", json.dumps({"key": "aw=="}), headers)
         status = connection.getresponse().status
         connection.close()

@@ -114,7 +114,7 @@ class Replay:
         route.continue_()
 
     def _is_allowed(self, path: str, body: str, token: str) -> bool:
-        connection = http.client.HTTPConnection(self._address, timeout=10)
+        connection = http.client.HTTPConnection(self._address, timeout=60)
         headers = {"Content-Type": "application/json"} | ({"Authorization": token} if token else {})
         connection.request("POST", path, body, headers)
         # The first message of a stream says whether it was refused.
@@ -245,7 +245,7 @@ def test_requests_are_refused_without_the_right(etcd_cluster: Cluster, new_page:
         client.call(rpcs.ALARM, alarm)
         enable_auth(client)
     page = new_page()
-    alice = read_token(http.client.HTTPConnection(member.endpoint, timeout=10), "alice")
+    alice = read_token(http.client.HTTPConnection(member.endpoint, timeout=60), "alice")
     replay = Replay(page, member.endpoint, alice)
     page.goto(member.url)
     sign_in(page, "root")

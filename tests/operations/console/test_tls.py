@@ -113,14 +113,14 @@ def test_calls_to_members_ignore_the_name_in_their_certificate(url: str, authori
     address = url.removeprefix("https://")
 
     def post(path: str, body: object, token: str = "") -> dict[str, Any]:
-        connection = http.client.HTTPSConnection(address, context=context, timeout=10)
+        connection = http.client.HTTPSConnection(address, context=context, timeout=60)
         headers = {"Authorization": token} if token else {}
         connection.request("POST", path, json.dumps(body), headers)
         response: dict[str, Any] = json.loads(connection.getresponse().read())
         connection.close()
         return response
 
-    token = read_token(http.client.HTTPSConnection(address, context=context, timeout=10), "alice")
+    token = read_token(http.client.HTTPSConnection(address, context=context, timeout=60), "alice")
     (member,) = post("/v3/cluster/member/list", {}, token)["members"]
     path = f"/console/members/{member['ID']}/maintenance/"
     assert post(path + "status", {}, token)["leader"] == member["ID"]

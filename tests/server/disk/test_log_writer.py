@@ -16,7 +16,7 @@ class Loop:
         self.callbacks: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
 
     def run_one(self) -> None:
-        self.callbacks.get(timeout=10)()
+        self.callbacks.get(timeout=60)()
 
 
 def test_jobs_run_in_order_and_are_reported_in_order() -> None:

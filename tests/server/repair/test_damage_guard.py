@@ -382,7 +382,7 @@ async def test_a_physical_compaction_that_meets_an_unreadable_page_fails_and_nam
         for _ in range(2):  # the second request arrives when the compaction is stuck already
             await scene.put(b"y")
             request = pb.CompactionRequest(revision=scene.member.state.store.revision, physical=True)
-            code, text = await asyncio.wait_for(scene.expect_error(KV + "Compact", request), 20)
+            code, text = await asyncio.wait_for(scene.expect_error(KV + "Compact", request), 60)
             assert code == Code.DATA_LOSS
             assert "etcdpyutl recover" in text
 

@@ -24,7 +24,7 @@ class StatusClient:
 
     async def call(self, request: object) -> object:
         path, answer_type = UNARY[type(request)]
-        answer = await self._channel.unary_unary(path)(request.SerializeToString(), timeout=10)
+        answer = await self._channel.unary_unary(path)(request.SerializeToString(), timeout=60)
         return answer_type.FromString(answer)
 
     async def status(self) -> pb.StatusResponse:

@@ -140,7 +140,7 @@ def test_range_stream_needs_the_permissions_of_a_range(clients: Clients) -> None
 
 def test_health_checks_need_no_token(clients: Clients) -> None:
     for path in ("/health", "/health?serializable=true", "/version"):
-        with urllib.request.urlopen(f"http://{clients.server.endpoint}{path}", timeout=20) as response:
+        with urllib.request.urlopen(f"http://{clients.server.endpoint}{path}", timeout=60) as response:
             assert response.status == 200
     checked = clients.anonymous.stream(
         "/grpc.health.v1.Health/Check", health_pb2.HealthCheckRequest(), health_pb2.HealthCheckResponse

@@ -144,7 +144,7 @@ def post(endpoint: str, authority: Authority, identity: Identity, path: str, bod
     host, _, port = endpoint.partition(":")
     tls = ssl.create_default_context(cafile=str(authority.ca))
     tls.load_cert_chain(identity.cert, identity.key)
-    connection = http.client.HTTPSConnection(host, int(port), context=tls, timeout=20)
+    connection = http.client.HTTPSConnection(host, int(port), context=tls, timeout=60)
     try:
         connection.request("POST", path, body.encode())
         response = connection.getresponse()

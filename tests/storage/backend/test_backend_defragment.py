@@ -65,7 +65,7 @@ def test_reads_and_writes_continue_during_a_defragmentation(tmp_path: Path) -> N
     assert backend.get(Bucket.LEASE, b"new") == b"z"
     assert rows(backend) == ROWS // 10
     while not answers or not flushed:
-        loop.get(timeout=10)()
+        loop.get(timeout=60)()
     assert answers == [None]
     backend.close()
     again = Backend.open(tmp_path / "db")
@@ -118,7 +118,7 @@ def test_two_defragmentations_run_one_after_the_other(tmp_path: Path) -> None:
     backend.defragment(answers.append)
     backend.defragment(answers.append)
     while len(answers) < 2:
-        loop.get(timeout=10)()
+        loop.get(timeout=60)()
     assert answers == [None, None]
     assert rows(backend) == ROWS // 10
     backend.close()
@@ -130,10 +130,10 @@ def test_a_defragmentation_of_a_retired_backend_leaves_the_file_unchanged(tmp_pa
     before = (tmp_path / "db").stat().st_ino
     answers: list[BackendError | None] = []
     backend.defragment(answers.append)
-    loop.get(timeout=10)()
+    loop.get(timeout=60)()
     backend.retire()
     while not answers:
-        loop.get(timeout=10)()
+        loop.get(timeout=60)()
     assert isinstance(answers[0], BackendError)
     assert (tmp_path / "db").stat().st_ino == before
     assert not (tmp_path / "db.tmp").exists()
@@ -179,7 +179,7 @@ class Race:
 
     def run_reports(self) -> None:
         if self.backend.is_flushing or self.asked > self.finished:
-            self.loop.get(timeout=20)()
+            self.loop.get(timeout=60)()
 
     def defragment(self) -> None:
         self.asked += 1
@@ -245,7 +245,7 @@ def test_closing_during_a_defragmentation_loses_nothing(tmp_path: Path) -> None:
     backend = filled(tmp_path / "db", loop.put)
     answers: list[BackendError | None] = []
     backend.defragment(answers.append)
-    loop.get(timeout=10)()
+    loop.get(timeout=60)()
     backend.put(Bucket.LEASE, b"late", b"z")
     backend.close()
     while not loop.empty():
@@ -293,7 +293,7 @@ def test_a_flush_that_finds_the_disk_full_takes_the_room_of_the_copy(
     backend.put(Bucket.LEASE, b"later", b"y")
     backend.flush_sync()
     while not answers:
-        loop.get(timeout=10)()
+        loop.get(timeout=60)()
     assert isinstance(answers[0], BackendFull)
     assert backend.failure is None
     assert backend.entries(Bucket.LEASE) == ROWS // 10 + 1

@@ -33,7 +33,7 @@ class Loop:
         self.reports.put(report)
 
     def run_one(self) -> None:
-        self.reports.get(timeout=20)()
+        self.reports.get(timeout=60)()
 
 
 @pytest.fixture
