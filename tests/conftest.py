@@ -40,7 +40,7 @@ if PURE not in os.environ:
     prefer_sources(etcdpy.__path__[0])
 
 from etcdpy.net.tls import watched_files  # noqa: E402
-from tests.support import groups, speed  # noqa: E402 - needs the path above
+from tests.support import groups, lists, speed  # noqa: E402 - needs the path above
 from tests.support.client import Client  # noqa: E402
 from tests.support.programs import Kind, candidate_kind, reference_kind  # noqa: E402
 from tests.support.server import Server, pair  # noqa: E402
@@ -51,6 +51,7 @@ if TYPE_CHECKING:
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(groups)
+    pluginmanager.register(lists)
     pluginmanager.register(speed)
     group = parser.getgroup("etcdpy", "tests against real etcd")
     group.addoption("--candidate", default="etcdpy", help="server under test: etcdpy, etcd, or a path")

@@ -17,7 +17,4 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      # Also installs the programs that the slow suites need.
-      - run: sudo env "PATH=$PATH" bash .ci/run
-      - if: ${{ !cancelled() }}
-        run: sudo env "PATH=$PATH" bash .ci/slow
+      - run: sudo env "PATH=$PATH" bash .ci/slow

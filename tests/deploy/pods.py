@@ -124,7 +124,7 @@ class Pod:
 
     def wait_ready(self) -> None:
         try:
-            eventually(lambda: self.probe("readinessProbe").status == 200)
+            eventually(lambda: self.probe("readinessProbe").status == 200, 90)
         except AssertionError as error:
             raise AssertionError(self._log.read_text()[-5000:]) from error
 

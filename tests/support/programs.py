@@ -237,6 +237,7 @@ if __name__ == "__main__":
         sys.exit("etcd and the tests of Kubernetes are built with Go, which is not installed")
     for each in GO_RELEASES:
         print(built_programs(each))  # noqa: T201 - a program
-    print(built_naming_program())  # noqa: T201
-    print(built_writers_program())  # noqa: T201
-    print(built_kubernetes_tests())  # noqa: T201
+    if "--only-etcd" not in sys.argv:
+        print(built_naming_program())  # noqa: T201
+        print(built_writers_program())  # noqa: T201
+        print(built_kubernetes_tests())  # noqa: T201

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 # Further workers, by the value of `-m`. Tests of the first group wait for elections and leases about as long
 # as they compute, and those of the second group somewhat less.
-WAITING_WORKERS = {"": 2, "external": 1}
+WAITING_WORKERS = {"": 2, "not slow": 2, "external": 1}
 # Tests in these directories compute and hardly wait. Those of `sim` take longest.
 COMPUTING = ("sim", "http2", "lease", "membership", "mvcc", "mvcc_watch", "raft", "server", "wal")
 # Most tests that wait for real servers are in this share of the other files, from the first one on.
@@ -65,13 +65,13 @@ def pytest_make_collect_report(
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if hasattr(config, "workerinput") and _is_first_group(config):
+    if hasattr(config, "workerinput") and _has_first_group(config):
         places = spread_files(dict.fromkeys(item.path for item in items))
         items.sort(key=lambda item: places[item.path])
 
 
-def _is_first_group(config: pytest.Config) -> bool:
-    return not config.getoption("markexpr")
+def _has_first_group(config: pytest.Config) -> bool:
+    return config.getoption("markexpr") in ("", "not slow")
 
 
 def spread_files(files: Collection[Path]) -> dict[Path, tuple[float, int]]:
