@@ -140,6 +140,19 @@ def test_printed_commands_stay_above_every_source(scene, utl):
     assert len(cluster_ids) == 3
 
 
+def test_unreadable_revision_of_a_later_restore_needs_a_bump(scene, utl):
+    """A restore with the old flags keeps the cluster id, so that id does not limit the revision."""
+    names = ("--name=", "--initial-cluster=", "--initial-advertise-peer-urls=")
+    flags = [one for one in scene.outage._arguments(scene.survivor) if one.startswith(names)]
+    raised = (f"--bump-revision={2 * BILLION}", "--mark-compacted")
+    utl.run_ok("snapshot", "restore", scene.new_snapshot, "--data-dir=data", *flags, *raised)
+    (utl.directory / "data" / DATABASE).unlink()
+    words = ("data", scene.archive, scene.key, f"--choose={scene.archive}")
+    assert "Pass a --bump-revision" in refusal(utl, *words)
+    fields = recover(utl, *words, f"--bump-revision={3 * BILLION}").fields
+    assert len({one["cluster_id"] for one in fields["sources"]}) == 1
+
+
 def test_snapshot_is_compared_with_the_replayed_revision(scene, utl):
     data = continued(
         scene, utl, [request("lease_grant", pb.LeaseGrantRequest(ID=n, TTL=60)) for n in range(1, 30)]
@@ -206,7 +219,9 @@ def test_foreign_source_is_refused(scene, utl):
     assert "their cluster ids are" in refusal(utl, scene.archive, "other", scene.key)
     data = copy(scene.lagging, utl.directory / "data")
     (data / "member/wal/history").write_bytes(encode_id(1))
-    assert "their history ids are" in refusal(utl, scene.newest, data)
+    error = refusal(utl, scene.newest, data)
+    assert "their history ids are" in error
+    assert "keep both and pass --choose" in error
 
 
 def test_running_member_is_refused(scene, utl):

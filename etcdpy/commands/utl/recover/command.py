@@ -15,7 +15,7 @@ from etcdpy.commands.utl.data_directory import create_data_directory, resolve_la
 from etcdpy.commands.utl.database import REVISION_MAX, open_lmdb
 from etcdpy.commands.utl.recover import arguments
 from etcdpy.commands.utl.recover.archive import ArchiveSource
-from etcdpy.commands.utl.recover.decision import Code, Decision, decide
+from etcdpy.commands.utl.recover.decision import Code, Decision, are_related, decide
 from etcdpy.commands.utl.recover.directory import DirectorySource
 from etcdpy.commands.utl.recover.report import NewMember, Report
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
@@ -175,7 +175,7 @@ class _Recovery:
     def _check_unknown_revisions(self, chosen: Facts, directories: Sequence[DirectorySource]) -> None:
         """Refuse if a restore may have raised the unreadable revision of another cluster's directory."""
         for other in (one.facts for one in directories if one.is_restored and one.facts.revision is None):
-            is_same = other.cluster_id == chosen.cluster_id and chosen.history_id in (0, other.history_id)
+            is_same = other.name == chosen.name or are_related(chosen, other)
             if not is_same and self._options.text("choose") and "bump-revision" not in self._options.given:
                 raise CommandError(
                     f"the last revision of {other.name} is unknown, and a restore may have raised it. Pass a "

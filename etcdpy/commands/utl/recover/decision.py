@@ -87,6 +87,11 @@ def decide(sources: Sequence[Facts]) -> Decision:
     return _confirm(next((one for one in complete if not one.damage), complete[0]), used)
 
 
+def are_related(own: Facts, other: Facts) -> bool:
+    """Return whether two sources provably come from one bootstrap or restore."""
+    return _compare(own, other).is_related
+
+
 def _confirm(best: Facts, sources: Sequence[Facts]) -> Decision:
     """Choose the source that covers all logs, unless another one may still have more data."""
     if best.damage:
@@ -157,7 +162,8 @@ def _contradiction(pair: _Pair) -> Decision | None:
             return Decision(
                 Code.FOREIGN,
                 f"{names} are from different clusters, or from before and after a restore: their {label} ids "
-                f"are {first:x} and {second:x}. Leave out the source that does not belong here",
+                f"are {first:x} and {second:x}. If your clients have used both, keep both and pass --choose, "
+                "so that the new revision is above theirs. Otherwise leave out the wrong one",
             )
     if own.is_end_unknown:
         return Decision(Code.DAMAGED, f"{own.name} is too damaged to tell which writes it has")
