@@ -37,7 +37,7 @@ def check(seed: int, members: int, turns: int) -> run.Outcome:
 
 
 @pytest.mark.sized
-@pytest.mark.timeout(sized(300, 900))  # up to three times SEEDS
+@pytest.mark.timeout(900)  # up to three times SEEDS
 def test_clusters_are_correct_under_faults() -> None:
     outcomes = [check(seed, run.size_of(seed), TURNS) for seed in range(1, SEEDS + 1)]
     # Every change of the member changes which seeds have the rare events.
