@@ -14,7 +14,7 @@ OWN_COMMANDS: Final = {
     "etcdpyctl": ("apply", "backup now", "doctor", "dump", "edit", "history", "ls", "rollback", "usage"),
     "etcdpyutl": (
         *("backup export", "backup list", "backup restore", "backup verify"),
-        *("export", "import", "link", "salvage", "verify"),
+        *("export", "import", "link", "recover", "salvage", "verify"),
     ),
 }
 
