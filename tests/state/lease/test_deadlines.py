@@ -84,3 +84,19 @@ def test_cleared_entries_are_never_due_and_are_freed_over_many_changes() -> None
         deadlines.schedule(lease_id, 1)
         assert before - deadlines.entries < REBUILD_ENTRIES_PER_CHANGE
     assert deadlines.entries == 1000
+
+
+def test_a_lease_is_returned_once_at_its_last_deadline() -> None:
+    deadlines = Deadlines()
+    for lease_id, at in [(1, 1.0), (2, 2.0), (1, 2.0)]:
+        deadlines.schedule(lease_id, at)
+    assert [(deadlines.pop(), len(deadlines)) for _ in range(3)] == [(None, 2), (2, 1), (1, 0)]
+
+
+def test_the_entries_of_several_promotions_are_freed() -> None:
+    deadlines = Deadlines()
+    for count in (40, 1, 20):
+        deadlines.clear()
+        for lease_id in range(count):
+            deadlines.schedule(lease_id, 1.0)
+    assert deadlines.entries == 20

@@ -17,7 +17,7 @@ class Disk:
         self.open()
 
     def open(self) -> Store:
-        self.backend = Backend.open(self.path, map_bytes=1 << 28)
+        self.backend = Backend.open(self.path, map_bytes=1 << 28, sync=False)
         self.store = Store(self.backend)
         return self.store
 
@@ -34,6 +34,12 @@ class Disk:
         txn = self.store.begin()
         txn.put(key, value, lease)
         return txn.end()
+
+    def put_all(self, keys: list[bytes], value: bytes = b"v") -> None:
+        txn = self.store.begin()
+        for key in keys:
+            txn.put(key, value)
+        txn.end()
 
     def delete(self, key: bytes, range_end: bytes = b"") -> list[Event]:
         txn = self.store.begin()

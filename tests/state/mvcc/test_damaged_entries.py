@@ -1,11 +1,16 @@
-"""Reads through an index entry that points to the intact record of another key."""
+"""Reads through an index entry that has wrong numbers, or points to the intact record of another key."""
 
 from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import CorruptStore
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.state.mvcc.values import check_ascending
 from etcdpy.storage.backend import BackendCorrupt, Bucket
+from tests.state.mvcc.test_scrub import change_file, flip
 
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
@@ -57,3 +62,70 @@ def test_a_compaction_during_a_check_of_values_is_not_damage(disk: "Disk") -> No
     while disk.store.compactor.step():
         pass
     assert list(steps) == [1]
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        (b"a", b"a"),
+        (b"a" * 128, b"a" * 128),
+        (b"b", b"aa"),
+        (b"b" * 128, b"a" * 256),
+        (b"a", b"c", b"b"),
+        (b"a", b"z"),
+    ],
+)
+def test_a_list_has_no_key_twice_out_of_order_or_at_its_end(keys: tuple[bytes, ...]) -> None:
+    with pytest.raises(BackendCorrupt):
+        check_ascending([KeyValue(key=key).SerializeToString() for key in keys], b"a", b"z")
+
+
+def test_a_list_returns_no_key_of_its_range_twice(disk: "Disk") -> None:
+    misdirect(disk, b"b2", b"b1")
+    with pytest.raises(BackendCorrupt):
+        disk.store.range(b"b", b"c")
+
+
+def test_no_number_of_a_damaged_entry_is_used(disk: "Disk") -> None:
+    store = disk.store
+    txn = store.begin()
+    txn.put(b"a", b"", 5)
+    txn.put(b"b", b"", 5)  # its entry differs from that of `a` in one bit
+    txn.end()
+    disk.delete(b"b")
+    assert not any(map(store.has_bad_entry, [b"a", b"b", b"missing"]))
+    entry = disk.backend.get(Bucket.INDEX, b"a")
+    disk.backend.put(Bucket.INDEX, b"a", flip(32, 2)(entry))
+    assert store.begin().current(b"a").version == 3  # by default, the proposer checks the entry
+    store.checks_compares = True
+    for damaged in [entry[:20], entry + b"x", *(flip(place)(entry) for place in range(len(entry)))]:
+        disk.backend.put(Bucket.INDEX, b"a", damaged)
+        assert store.has_bad_entry(b"a")
+        for read in (
+            store.current,
+            store.begin().current,
+            lambda key: store.range(key, b"z", keys_only=True),
+            lambda key: store.open_range(RangeRequest(key=key, range_end=b"z", keys_only=True)).read_metas(),
+        ):
+            with pytest.raises(BackendCorrupt, match="does not match its record"):
+                read(b"a")
+
+
+def test_an_entry_is_believed_if_its_record_is_damaged(disk: "Disk") -> None:
+    disk.put(b"victim")
+    change_file(disk, b"\n\x06victim", b"\n\x06victor")
+    assert not disk.store.has_bad_entry(b"victim")
+    assert disk.store.current(b"victim").version == 1
+
+
+def test_the_empty_record_of_a_restore_is_no_value(disk: "Disk") -> None:
+    disk.put(b"a")
+    disk.backend.put(Bucket.KEY, encode_revision(2), b"")
+    with pytest.raises(BackendCorrupt):
+        disk.store.range(b"", b"z")
+
+
+def test_a_count_of_the_wrong_length_is_refused(disk: "Disk") -> None:
+    disk.backend.put(Bucket.COUNTS, b"\0", b"1")
+    with pytest.raises(CorruptStore, match="a count of 1 bytes"):
+        disk.reopen()

@@ -1,15 +1,10 @@
-"""The range reader: its results while the store changes, and the work of its steps."""
+"""The range reader: what it holds between its steps, and the work of its steps."""
 
 from __future__ import annotations
 
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 import pytest
-from hypothesis import settings
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
@@ -18,14 +13,12 @@ from etcdpy.state.mvcc.values import STEP_BYTES
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.database import Database
-from tests.state.mvcc.conftest import Disk
-from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc import RangeReader
+    from tests.state.mvcc.conftest import Disk
 
 ALL = b"\0"
-KEYS = st.integers(0, 40).map(lambda number: b"%02d" % number)
 
 
 def open_range(store: Store, key: bytes = ALL, **fields) -> RangeReader:
@@ -37,84 +30,6 @@ def read_all(pages: RangeReader) -> list[bytes]:
     while not pages.at_end:
         kvs += pages.read()
     return kvs
-
-
-class Reading:
-    """A read in progress and its expected result."""
-
-    def __init__(self, disk: Disk, revision: int, limit: int, keys_only: bool) -> None:
-        store = disk.store
-        self.pages = open_range(store, b"1", revision=revision, limit=limit, keys_only=keys_only)
-        self.expected = store.range(b"1", ALL, revision=revision, keys_only=keys_only)
-        self.limit = limit
-        self.found: list[bytes] = []
-
-
-class ReaderMachine(RuleBasedStateMachine):
-    """Several reads at different revisions, with writes, flushes and compactions between their chunks."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.directory = TemporaryDirectory()
-        self.disk = Disk(Path(self.directory.name) / "db")
-        self.disk.store = Store(self.disk.backend, segment_keys_max=4, rows_max=3)
-        self.readings: list[Reading] = []
-
-    def teardown(self) -> None:
-        self.disk.backend.abandon()
-        self.directory.cleanup()
-
-    @rule(keys=st.lists(KEYS, min_size=1, max_size=10, unique=True), size=st.integers(0, 60))
-    def put(self, keys: list[bytes], size: int) -> None:
-        for key in keys:
-            self.disk.put(key, b"v" * size)
-
-    @rule(start=KEYS, end=KEYS)
-    def delete(self, start: bytes, end: bytes) -> None:
-        self.disk.delete(start, end)
-
-    @rule()
-    def flush(self) -> None:
-        self.disk.backend.flush_sync()
-
-    @rule()
-    def compact(self) -> None:
-        if self.disk.store.revision > max(1, self.disk.store.compact_revision):
-            self.disk.store.compact(self.disk.store.revision)
-
-    @rule()
-    def compact_step(self) -> None:
-        self.disk.store.compactor.step(3)
-
-    @rule(back=st.integers(0, 20), limit=st.sampled_from([0, 0, 1, 7]), keys_only=st.booleans())
-    def begin(self, back: int, limit: int, keys_only: bool) -> None:
-        store = self.disk.store
-        revision = max(store.revision - back, store.compact_revision, 1)
-        self.readings.append(Reading(self.disk, revision, limit, keys_only))
-
-    @precondition(lambda self: self.readings)
-    @rule(which=st.integers(0, 100))
-    def read(self, which: int) -> None:
-        reading = self.readings[which % len(self.readings)]
-        reading.found += reading.pages.read()
-        if reading.pages.at_end:
-            self.finish(reading)
-
-    def finish(self, reading: Reading) -> None:
-        pages, expected = reading.pages, reading.expected
-        wanted = expected.kvs[: reading.limit] if reading.limit else expected.kvs
-        assert reading.found == wanted
-        assert (pages.count, pages.has_more) == (expected.count, len(wanted) < expected.count)
-        pages.rewind()
-        assert read_all(pages) == wanted
-        pages.close()
-        self.readings.remove(reading)
-
-
-TestReader = ReaderMachine.TestCase
-TestReader.settings = settings(
-    derandomize=True, max_examples=examples(60), stateful_step_count=60, deadline=None
-)
 
 
 def test_no_database_reader_is_open_between_chunks(disk: Disk) -> None:

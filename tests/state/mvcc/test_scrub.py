@@ -1,6 +1,7 @@
 """The cross-check of records, index and links, and compactions that meet damage."""
 
 import random
+import re
 from collections.abc import Callable
 from itertools import chain
 from pathlib import Path
@@ -11,9 +12,9 @@ import pytest
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.record_import import import_records
-from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
-from etcdpy.storage.backend import NAMES, Backend, Bucket
+from etcdpy.storage.backend import NAMES, Backend, BackendCorrupt, Bucket, Reader
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.structure import check_structure
 from tests.state.mvcc.conftest import Disk
@@ -225,3 +226,172 @@ def test_a_pass_does_not_scan_a_page_on_which_lmdb_would_abort(disk: Disk) -> No
     start = data.index(b"key0200" + encode_revision(202)) // size * size
     change_file(disk, data[start : start + size], bytes(size))
     assert b"key0200" in {finding.key for finding in scrub(disk)}
+
+
+def main_revisions(disk: Disk) -> list[int]:
+    disk.backend.flush_sync()
+    return [main_of(record) for record, _ in disk.backend.items(Bucket.SUMS)]
+
+
+@pytest.mark.parametrize("damage", [lambda row: row[:5], flip(7, 1), flip(7, 6), flip(7, 7), flip(32, 2)])
+@pytest.mark.usefixtures("slow_disk")
+def test_a_damaged_link_costs_no_live_record_and_leaves_no_old_one(
+    disk: Disk, damage: Callable[[bytes], bytes]
+) -> None:
+    for key in (b"a", b"b", b"a", b"c", b"a"):
+        disk.put(key)
+    change_row(disk, Bucket.LINKS, encode_revision(4), damage)
+    disk.reopen()
+    disk.compact(5)
+    assert disk.store.compactor.findings == [
+        Finding("the link at revision 4 does not match its records", b"a")
+    ]
+    assert main_revisions(disk) == [3, 4, 5, 6]
+
+
+def test_a_link_to_a_later_record_of_its_key_is_not_followed(disk: Disk) -> None:
+    for _ in range(2):
+        disk.put(b"a")
+    disk.backend.put(Bucket.LINKS, encode_revision(3), disk.backend.get(Bucket.INDEX, b"a"))
+    disk.reopen()
+    disk.compact(3)
+    assert main_revisions(disk) == [3]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("damage", [None, flip(7, 2), flip(32, 2), flip(7, 8)])
+def test_a_record_that_names_another_key_does_not_remove_that_key(
+    disk: Disk, is_deleted: bool, damage: Callable[[bytes], bytes] | None
+) -> None:
+    disk.put(b"victor")
+    disk.put(b"victim")
+    disk.delete(b"victim") if is_deleted else disk.put(b"victim")
+    if damage:
+        change_row(disk, Bucket.LINKS, encode_revision(4), damage)
+    record = encode_revision(4) + b"t" * is_deleted
+    damage_record(disk, record, b"victim", b"victor")
+    disk.compact(4)
+    assert main_revisions(disk) == ([2, 3, 4] if damage else [2, 4])
+    assert disk.store.compactor.findings[0].is_record or damage
+
+
+def damage_record(disk: Disk, record: bytes, old: bytes, new: bytes) -> None:
+    """Change one record in the file, where it follows its key, perhaps after a byte of padding."""
+    data = disk.backend.get(Bucket.KEY, record)
+    disk.reopen()
+    found = re.search(re.escape(record) + b".?" + re.escape(data), disk.path.read_bytes(), re.DOTALL)[0]
+    change_file(disk, found, found.replace(old, new))
+
+
+def test_a_damaged_tombstone_of_the_previous_compaction_is_removed(disk: Disk) -> None:
+    disk.put_all([b"a", b"victim", b"z"])
+    disk.delete(b"a", b"\0")
+    disk.compact(3)
+    damage_record(disk, encode_revision(3, 1) + b"t", b"victim", b"victor")
+    disk.put(b"b")
+    disk.compact(4)
+    assert main_revisions(disk) == [4]
+    assert disk.store.compactor.findings == [Finding("the record at revision 3 is damaged", None, True)]
+
+
+def test_a_compaction_with_a_damaged_survivor_has_no_hash(disk: Disk) -> None:
+    disk.put(b"a", b"precious")
+    change_file(disk, b"precious", b"previous")
+    disk.compact(2)
+    assert disk.store.compactor.findings == [Finding("the record at revision 2 is damaged", None, True)]
+    assert disk.store.compactor.hashes.find(2) is None
+
+
+@pytest.mark.parametrize("name", [b"victor", b"nobody"])
+def test_a_damaged_key_is_not_blamed_on_the_key_that_it_now_names(disk: Disk, name: bytes) -> None:
+    disk.put(b"victor")
+    disk.put(b"victim")
+    damage_record(disk, encode_revision(3), b"victim", name)
+    assert {finding.key for finding in scrub(disk)} == {None, b"victim"}
+
+
+def test_missing_and_surplus_entries_and_links_are_found(disk: Disk) -> None:
+    disk.put(b"a")
+    disk.put(b"b")
+    entry = disk.backend.get(Bucket.INDEX, b"a")
+    disk.backend.delete(Bucket.INDEX, b"a")
+    surplus = {b"c": entry, b"d": entry[:20], b"e": encode_revision(2) + b"t", b"f": flip(32, 2)(entry)}
+    for key, row in surplus.items():
+        disk.backend.put(Bucket.INDEX, key, row)
+    disk.backend.put(Bucket.LINKS, encode_revision(2, 1), entry)
+    disk.backend.put(Bucket.LINKS, encode_revision(3), entry)
+    assert scrub(disk) == {
+        Finding("the index does not match the record at revision 2", b"a"),
+        Finding("the link at revision 2 does not match its records"),
+        Finding("the link at revision 3 does not match its records", b"b"),
+        *(Finding("an index entry does not match its record", key) for key in surplus),
+    }
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize("bucket", [Bucket.KEY, Bucket.INDEX, Bucket.LINKS])
+def test_a_pass_skips_ever_more_after_unreadable_pages(disk: Disk, bucket: Bucket) -> None:
+    for _ in range(12):
+        disk.put(b"a")
+    disk.backend.flush_sync()
+    page, starts = disk.backend.page, []
+
+    def fail_some(scanned: int, start: bytes, *arguments):
+        if scanned == bucket and main_of(start) != 7:
+            starts.append(main_of(start))
+            raise BackendCorrupt("bad page")
+        return page(scanned, start, *arguments)
+
+    disk.backend.page, disk.backend.complete_sums = fail_some, pytest.fail
+    steps = CrossCheck(disk.backend, disk.backend.explain, 3, adds_sums=True).steps()
+    assert set(chain.from_iterable(steps)) == {Finding("bad page")}
+    # The checksums lead past a bad page of records.
+    assert (
+        starts
+        == {Bucket.KEY: [0, 4, 6, 8, 11], Bucket.INDEX: [0], Bucket.LINKS: [0, 1, 3, 9, 10, 12]}[bucket]
+    )
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize("keys", [[b"b", b"a"], [b"a", b"a"], [b""]])
+def test_a_pass_ends_at_rows_that_are_out_of_order(disk: Disk, keys: list[bytes]) -> None:
+    disk.put_all([b"a", b"b"])
+    page, rows = disk.backend.page, [(key, disk.backend.get(Bucket.INDEX, key or b"a")) for key in keys]
+    disk.backend.page = lambda bucket, *more: (rows, b"") if bucket == Bucket.INDEX else page(bucket, *more)
+    assert scrub(disk) == {Finding(f"the bucket {NAMES[Bucket.INDEX].decode()} is out of order")}
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS, Bucket.AUTH_USERS])
+def test_a_row_that_a_scan_finds_and_a_lookup_misses_is_reported(
+    disk: Disk, monkeypatch, bucket: Bucket
+) -> None:
+    disk.put(b"a")
+    disk.put(b"a")
+    disk.backend.put(Bucket.AUTH_USERS, b"user", b"")
+    disk.backend.flush_sync()
+    owner = Reader if bucket == Bucket.AUTH_USERS else Backend
+    get = owner.get
+    monkeypatch.setattr(owner, "get", lambda self, one, key: None if one == bucket else get(self, one, key))
+    words = {Bucket.INDEX: "an index entry", Bucket.LINKS: "the link", Bucket.AUTH_USERS: "out of order"}
+    assert any(words[bucket] in finding.reason for finding in scrub(disk))
+
+
+def test_wrong_numbers_are_found_from_both_sides(disk: Disk) -> None:
+    disk.put(b"a")
+    change_row(disk, Bucket.INDEX, b"a", flip(32, 2))
+    assert len(scrub(disk)) == 2
+
+
+def test_only_a_compacted_tombstone_may_lack_its_record(disk: Disk) -> None:
+    disk.put(b"a")
+    disk.put(b"a")
+    disk.compact(3)
+    disk.backend.put(Bucket.INDEX, b"deleted", encode_revision(3, 1) + b"t")
+    disk.backend.put(Bucket.INDEX, b"live", encode_revision(2) + bytes(16))
+    assert {finding.key for finding in scrub(disk)} == {b"live"}
+
+
+def test_a_pass_ends_before_the_highest_possible_revision(disk: Disk) -> None:
+    disk.backend.put(Bucket.KEY, encode_revision(2**64 - 1), b"?")
+    assert [finding.key for finding in scrub(disk)] == [None]

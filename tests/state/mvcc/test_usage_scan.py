@@ -2,6 +2,7 @@
 
 import random
 import shutil
+from unittest.mock import Mock
 
 import pytest
 
@@ -80,3 +81,16 @@ def test_a_scan_continues_after_a_compaction_and_in_another_store(disk, tmp_path
     report = sums.finish()
     assert report.prefixes[0].keys == 4
     assert {key.key: key.versions for key in report.largest_keys} == {b"0": 5, b"1": 1, b"2": 1, b"3": 1}
+
+
+@pytest.mark.patches
+def test_each_step_reads_its_limit_of_records(disk):
+    for _ in range(3):
+        disk.put_all([b"a", b"b", b"c", b"d", b"e"])
+    disk.put_all([b"f", b"g", b"h", b"i"])
+    for rows_max, steps in [(2, 10), (4, 5), (7, 3)]:
+        disk.store.rows_max = rows_max
+        sums = Mock()
+        scan = UsageScan(b"", sums)
+        assert (finish(scan, disk.store), scan.step(disk.store)) == (steps, False)
+        assert [one.args[3:] for one in sums.add.mock_calls] == [(3, 3)] * 5 + [(1, 1)] * 4

@@ -11,6 +11,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc import Event, EventType
 from etcdpy.state.mvcc.compaction import ReadHold
+from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -30,6 +31,7 @@ class FakeStore:
         self.scans = 0
         self.rows_max = 1024
         self.holds: set[ReadHold] = set()
+        self.damaged: set[bytes] = set()  # the key-values that cannot be read
 
     def write(self, *changes: tuple[bytes, bytes | None]) -> list[Event]:
         """Write one revision with puts (key, value) and deletes (key, None) of distinct keys."""
@@ -67,11 +69,21 @@ class FakeStore:
 
     def previous(self, event: Event) -> bytes | None:
         before = event.mod_revision - 1
-        return None if before < self.compact_revision else self.at(event.key, before)
+        return None if before < self.compact_revision else self._read(self.at(event.key, before))
 
     def held_previous(self, event: Event) -> bytes | None:
         assert event.mod_revision > self._oldest()
-        return self.at(event.key, event.mod_revision - 1)
+        return self._read(self.at(event.key, event.mod_revision - 1))
+
+    def _read(self, kv: bytes | None) -> bytes | None:
+        if kv in self.damaged:
+            raise BackendCorrupt("damaged")
+        return kv
+
+    def break_holds(self) -> None:
+        for hold in [hold for hold in self.holds if hold.revision < self.compact_revision]:
+            hold.is_broken = True
+            hold.release()
 
     def hold(self, revision: int) -> ReadHold:
         return ReadHold(self.holds, revision)
@@ -89,7 +101,7 @@ class FakeStore:
         self.scans += 1
         for revision in sorted(self.events_by_revision):
             if start <= revision <= end:
-                yield from self.events_by_revision[revision]
+                yield from (event for event in self.events_by_revision[revision] if self._read(event.kv))
 
 
 @dataclass(eq=False)
@@ -101,6 +113,7 @@ class RecordingSink:
     batches: list[EncodedEvents] = field(default_factory=list)
     compactions: list[tuple[int, int]] = field(default_factory=list)
     progresses: list[tuple[int, int]] = field(default_factory=list)
+    errors: list[tuple[int, str]] = field(default_factory=list)
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         if self.capacity == 0:
@@ -115,6 +128,9 @@ class RecordingSink:
 
     def compacted(self, watcher: Watcher, compact_revision: int) -> None:
         self.compactions.append((watcher.watch_id, compact_revision))
+
+    def unreadable(self, watcher: Watcher, error: Exception) -> None:
+        self.errors.append((watcher.watch_id, str(error)))
 
     def progress(self, watcher: Watcher, revision: int) -> None:
         self.progresses.append((watcher.watch_id, revision))

@@ -2,42 +2,37 @@
 
 from __future__ import annotations
 
-from hypothesis import given, settings
-from hypothesis import strategies as st
+import random
+from itertools import product
 
 from etcdpy.state.mvcc.interval_tree import IntervalTree
-from tests.support.groups import examples
+from tests.support.model import is_in_range
 
-keys = st.binary(max_size=2).map(lambda key: bytes(byte % 4 * 85 for byte in key))
-intervals = st.tuples(keys, keys.map(lambda end: end or b"\0"))
-
-
-def contains(interval: tuple[bytes, bytes], key: bytes) -> bool:
-    start, end = interval
-    return start <= key and (end == b"\0" or key < end)
+KEYS = [b"", b"\0", b"\0\0", b"\1", b"a", b"a\0", b"b", b"\xff", b"\xff\xff"]
 
 
-@settings(derandomize=True, deadline=None, max_examples=examples(200))
-@given(st.lists(st.tuples(st.booleans(), intervals), max_size=60), st.lists(keys, max_size=10))
-def test_tree_gives_the_same_results_as_a_list(
-    steps: list[tuple[bool, tuple[bytes, bytes]]], probes: list[bytes]
-) -> None:
+def largest_end(node) -> bytes:
+    """Check that each node knows the largest end below it. A larger one would only make searches slow."""
+    if node is None:
+        return b""
+    assert node.max_end == max(node.end, largest_end(node.left), largest_end(node.right))
+    return node.max_end
+
+
+def test_tree_gives_the_same_results_as_a_list() -> None:
     index: IntervalTree[tuple[bytes, bytes]] = IntervalTree()
     present: set[tuple[bytes, bytes]] = set()
-    for is_add, interval in steps:
-        if is_add and interval not in present:
-            index.add(*interval, interval)
-            present.add(interval)
-        elif not is_add and interval in present:
+    for interval in random.Random(1).choices(list(product(KEYS, KEYS[1:])), k=400):
+        if interval in present:
             index.remove(*interval)
-            present.remove(interval)
+        else:
+            index.add(*interval, interval)
+        present ^= {interval}
         assert len(index) == len(present)
         assert index.get(*interval) == (interval if interval in present else None)
-        for key in [*probes, interval[0], interval[1], interval[0] + b"\0"]:
-            expected = {other for other in present if contains(other, key)}
-            found = index.containing(key)
-            assert len(found) == len(expected)
-            assert set(found) == expected
+        largest_end(index._root)
+        for key in KEYS:
+            assert sorted(index.containing(key)) == sorted(one for one in present if is_in_range(key, *one))
 
 
 def test_results_are_ordered_by_start_and_end() -> None:

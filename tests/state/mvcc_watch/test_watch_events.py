@@ -9,7 +9,13 @@ from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc import Event as Change
 from etcdpy.state.mvcc import EventType
-from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, encode_event
+from etcdpy.state.mvcc.watch_events import (
+    PART_BYTES_MAX,
+    EncodedEvents,
+    EventEncoder,
+    encode_event,
+    join_fields,
+)
 from tests.support.groups import examples
 
 values = st.binary(max_size=3) | st.sampled_from(
@@ -54,3 +60,12 @@ def test_fields_of_a_response_are_joined_once() -> None:
     assert events.data == b"onetwo"
     assert events.data is events.data
     assert len(events) == 2
+
+
+def test_parts_are_filled_up_to_their_limit() -> None:
+    sizes = [PART_BYTES_MAX + 1, 1, PART_BYTES_MAX - 1, 1, 2]
+    parts = join_fields([bytes(size) for size in sizes])
+    assert list(map(len, parts)) == [PART_BYTES_MAX + 1, PART_BYTES_MAX, 3]
+    events = EncodedEvents(parts)
+    assert (events.largest_part, events.rows) == (parts[0], 9)
+    assert events.data is events.largest_part

@@ -1,218 +1,263 @@
-"""Random sequences of writes, watches and compactions, compared with a model of the watch hub."""
+"""Random writes, watches, slow clients, compactions, snapshots and damage, compared with a model of the hub.
+
+The model is a queue of expected events for each watcher. A sink checks each response when it arrives.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import random
+from collections import Counter, deque
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 import pytest
-from hypothesis import HealthCheck, settings
-from hypothesis import strategies as st
-from hypothesis.stateful import (
-    Bundle,
-    RuleBasedStateMachine,
-    initialize,
-    invariant,
-    rule,
-    run_state_machine_as_test,
-)
 
-from etcdpy.proto.kv_pb2 import Event, KeyValue
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.rpc_pb2 import WatchResponse
+from etcdpy.state.mvcc import Event, EventType
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
 from etcdpy.state.mvcc.watcher import WatcherState
-from tests.support.groups import examples
+from tests.state.mvcc_watch.conftest import FakeStore
+from tests.support.groups import sized
+from tests.support.model import is_in_range
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
+    from etcdpy.state.mvcc.watch_events import EncodedEvents
 
 KEYS = [b"\0", b"a", b"aa", b"ab", b"b", b"\xff", b"\xff\xff"]
-keys = st.sampled_from(KEYS)
-range_ends = st.sampled_from([b"", b"", b"\0", b"\0", b"ab", b"b", b"c", b"\xff", b"\xff\0"])
-
-
-class WatchMachine(RuleBasedStateMachine):
-    """Writes, watches, slow sinks and compactions in random order."""
-
-    make_store: Callable[[], Any]
-    make_sink: Callable[[], Any]
-    watchers = Bundle("watchers")
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.store = self.make_store()
-        self.hub = WatchHub(self.store)
-        self.sinks = [self.make_sink() for _ in range(2)]
-        self.all: list[Watcher] = []
-        self.first: dict[Watcher, int] = {}
-        self.cancelled: set[Watcher] = set()
-        self.written: list[tuple[int, Any]] = []  # All events, with their revisions.
-
-    @rule(
-        changes=st.dictionaries(keys, st.none() | st.binary(min_size=1, max_size=2), min_size=1, max_size=3)
-    )
-    def write(self, changes: dict[bytes, bytes | None]) -> None:
-        events = self.store.write(*changes.items())
-        if events:
-            self.written += [(self.store.revision, event) for event in events]
-            self.hub.collect(self.store.revision, events)
-
-    @rule(changes=st.dictionaries(keys, st.none() | st.just(b"v"), min_size=1, max_size=4))
-    def put_off(self, changes: dict[bytes, bytes | None]) -> None:
-        events = self.store.write(*changes.items())
-        if events:
-            self.written += [(self.store.revision, event) for event in events]
-            self.hub.put_off(self.store.revision, [(event.key, event.key) for event in events])
-
-    @initialize(rows_max=st.sampled_from([1, 2, 3, 1024]))
-    def set_step(self, rows_max: int) -> None:
-        self.store.rows_max = rows_max
-        self.hub = WatchHub(self.store)
-
-    @rule()
-    def flush(self) -> None:
-        self.hub.flush()
-
-    @rule(
-        target=watchers,
-        key=keys,
-        range_end=range_ends,
-        offset=st.none() | st.integers(-6, 3),
-        sink=st.integers(0, 1),
-        prev_kv=st.booleans(),
-        filters=st.lists(st.integers(0, 2), max_size=1),
-    )
-    def watch(
-        self, key: bytes, range_end: bytes, offset: int | None, sink: int, prev_kv: bool, filters: list[int]
-    ) -> Watcher | None:
-        start = 0 if offset is None else max(1, self.store.revision + offset)
-        if range_end not in (b"", b"\0") and range_end <= key:
-            return None
-        watcher = self.hub.watch(
-            key,
-            range_end,
-            start,
-            watch_id=len(self.all),
-            sink=self.sinks[sink],
-            prev_kv=prev_kv,
-            filters=filters,
-        )
-        self.all.append(watcher)
-        self.first[watcher] = start or self.store.revision + 1
-        return watcher
-
-    @rule(watcher=watchers)
-    def cancel(self, watcher: Watcher | None) -> None:
-        if watcher is not None:
-            self.hub.cancel(watcher)
-            self.cancelled.add(watcher)
-
-    @rule(sink=st.integers(0, 1), capacity=st.integers(0, 5))
-    def set_capacity(self, sink: int, capacity: int) -> None:
-        self.sinks[sink].capacity = capacity
-
-    @rule(sink=st.integers(0, 1))
-    def resume(self, sink: int) -> None:
-        self.sinks[sink].capacity = 20
-        self.hub.resume(self.sinks[sink])
-
-    @rule(limit=st.integers(1, 4))
-    def catch_up(self, limit: int) -> None:
-        self.hub.catch_up(limit)
-
-    @rule(back=st.integers(0, 8))
-    def compact(self, back: int) -> None:
-        revision = self.store.revision - back
-        if revision > max(0, self.store.compact_revision):
-            self.store.compact(revision)
-
-    @invariant()
-    def all_watchers_received_their_events(self) -> None:
-        for watcher in self.all:
-            if watcher not in self.cancelled:
-                self.check(watcher)
-
-    def teardown(self) -> None:
-        for sink in self.sinks:
-            sink.capacity = 1_000_000
-            self.hub.resume(sink)
-        self.hub.flush()
-        while self.hub.catch_up(3):
-            pass
-        assert not self.store.holds
-        self.all_watchers_received_their_events()
-        behind = {WatcherState.UNSYNCED, WatcherState.VICTIM}
-        assert not [watcher for watcher in self.all if watcher.state in behind]
-        assert self.hub.slow_watchers == 0
-
-    def check(self, watcher: Watcher) -> None:
-        compacted_ids = [watch_id for watch_id, _ in watcher.sink.compactions]  # type: ignore[attr-defined]  # our sink
-        assert compacted_ids.count(watcher.watch_id) == (watcher.state is WatcherState.CLOSED)
-        due_to = watcher.next_revision
-        if watcher.state in (WatcherState.SYNCED, WatcherState.WAITING):
-            due_to = self.store.revision + 1
-        elif watcher.state is WatcherState.CLOSED:
-            assert due_to < self.store.compact_revision
-        due = self.due(watcher, due_to)
-        received = self.received(watcher)
-        if self.hub.pending_revisions and watcher.state in (WatcherState.SYNCED, WatcherState.UNSYNCED):
-            due = due[: len(received)]  # The rest is not delivered yet.
-        assert [(revision, event.kv.key, event.type) for revision, event in received] == [
-            (revision, event.key, event.type) for revision, event in due
-        ]
-        for (_, event), (_, original) in zip(received, due, strict=True):
-            self.check_values(watcher, event, original)
-
-    def due(self, watcher: Watcher, before: int) -> list[tuple[int, Any]]:
-        end = watcher.range_end
-        return [
-            (revision, event)
-            for revision, event in self.written
-            if self.first[watcher] <= revision < before
-            and (event.key == watcher.key if not end else event.key >= watcher.key)
-            and (end in (b"", b"\0") or event.key < end)
-            and not watcher.filters & (1 << event.type)
-        ]
-
-    def received(self, watcher: Watcher) -> list[tuple[int, Event]]:
-        received: list[tuple[int, Event]] = []
-        last = 0
-        for header, response in watcher.sink.responses.get(watcher.watch_id, []):  # type: ignore[attr-defined]  # our sink
-            revisions = [event.kv.mod_revision for event in response.events]
-            assert last < revisions[0], "a revision is split over two responses"
-            assert revisions == sorted(revisions)
-            assert revisions[-1] <= header <= self.store.revision
-            last = revisions[-1]
-            received += zip(revisions, response.events, strict=True)
-        return received
-
-    def check_values(self, watcher: Watcher, event: Event, original: Any) -> None:
-        if original.type == Event.PUT:
-            assert event.kv == KeyValue.FromString(original.kv)
-        else:
-            assert event.kv == KeyValue(key=original.key, mod_revision=original.mod_revision)
-        before = self.store.at(original.key, original.mod_revision - 1)
-        if event.HasField("prev_kv"):
-            assert watcher.prev_kv
-            assert event.prev_kv == KeyValue.FromString(before)
-        elif watcher.prev_kv and before is not None:
-            # A value may only be missing after a compaction.
-            assert original.mod_revision - 1 < self.store.compact_revision
+RANGES = [(b"\0", b"\0")] * 3 + [(b"a", b""), (b"a", b"ab"), (b"aa", b"\xff"), (b"b", b"\0"), (b"\xff", b"")]
+VALUES = [None, None, b"1", b"2", b"3", bytes(9000)]
 
 
 @pytest.mark.sized
-def test_watchers_against_the_model(store_type: Any, sink_type: Any) -> None:
-    machine = type(
-        "Machine",
-        (WatchMachine,),
-        {"make_store": staticmethod(store_type), "make_sink": staticmethod(sink_type)},
-    )
-    run_state_machine_as_test(  # type: ignore[no-untyped-call]  # hypothesis leaves it untyped
-        machine,
-        settings=settings(
-            derandomize=True,
-            deadline=None,
-            max_examples=examples(150),
-            stateful_step_count=60,
-            suppress_health_check=list(HealthCheck),
-        ),
-    )
+@pytest.mark.parametrize("seed", range(sized(24, 600)))
+def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -> None:
+    if seed % 5 == 4:
+        request.getfixturevalue("slow_disk")
+    rng = random.Random(seed)
+    machine = WatchMachine(rng, [1, 2, 5, 1024][seed % 4])
+    weights = {
+        machine.write: 20,
+        machine.watch: 10,
+        machine.catch_up: 25,
+        machine.hub.flush: 4,
+        machine.cancel: 3,
+        machine.block: 3,
+        machine.resume: 4,
+        machine.request_progress: 6,
+        machine.compact: 3,
+        machine.break_holds: 1,
+        machine.restore: 1,
+        machine.settle: 2,
+        machine.damage: 3 * (seed % 3 == 2),
+    }
+    for change in rng.choices(list(weights), list(weights.values()), k=200):
+        change()
+        machine.check_counts()
+    machine.settle()
+    machine.close()
+
+
+@dataclass
+class Expected:
+    first: int
+    filters: list[int]
+    is_protected: bool
+    """Whether the watcher can only lag because of the hub, so that compactions must wait for it."""
+    events: deque[Event] = field(default_factory=deque)
+    reached: int = 0
+
+
+class CheckingSink:
+    def __init__(self, machine: WatchMachine) -> None:
+        self.machine = machine
+        self.capacity = -1  # without a limit
+
+    def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
+        machine, expected = self.machine, self.machine.open[watcher]
+        accepts = self.capacity != 0
+        if accepts:
+            self.capacity -= 1
+            received = WatchResponse.FromString(events.data).events
+            assert (len(events), events.size) == (len(received), len(events.data))
+            assert expected.reached < received[0].kv.mod_revision, "a revision is split or late"
+            expected.reached = received[-1].kv.mod_revision
+            assert expected.reached <= revision <= machine.store.revision
+            for event in received:
+                self.check_event(watcher, event, expected.events.popleft())
+            machine.delivered.update(events=len(received), responses=1)
+        else:
+            expected.is_protected = False
+        if machine.rng.random() < 0.02:
+            machine.cancel()
+        return accepts
+
+    def check_event(self, watcher: Watcher, event, original: Event) -> None:
+        store, revision = self.machine.store, original.mod_revision
+        kv = KeyValue.FromString(original.kv)
+        kv.mod_revision = revision
+        assert (EventType(event.type), event.kv) == (original.type, kv)
+        before = store.at(original.key, revision - 1) if watcher.prev_kv else None
+        if event.HasField("prev_kv") or before is None:
+            assert event.prev_kv.SerializeToString() == (before or b"")
+        else:
+            assert revision <= store.compact_revision
+            assert not self.machine.open[watcher].is_protected
+
+    def compacted(self, watcher: Watcher, compact_revision: int) -> None:
+        assert watcher.next_revision < compact_revision == self.machine.store.compact_revision
+        assert not self.end(watcher).is_protected
+
+    def unreadable(self, watcher: Watcher, error: Exception) -> None:
+        assert self.machine.store.damaged
+        self.end(watcher)
+
+    def end(self, watcher: Watcher) -> Expected:
+        expected = self.machine.open.pop(watcher)
+        assert watcher.state is WatcherState.CLOSED
+        assert all(event.mod_revision >= watcher.next_revision for event in expected.events)
+        if self.machine.rng.random() < 0.3:
+            self.machine.cancel()
+        return expected
+
+
+class WatchMachine:
+    def __init__(self, rng: random.Random, rows_max: int) -> None:
+        self.rng, self.store = rng, FakeStore()
+        self.store.rows_max = rows_max
+        self.hub = WatchHub(self.store)
+        self.hub.on_unsynced = self.schedule
+        self.is_scheduled = False
+        self.sinks = [CheckingSink(self), CheckingSink(self)]
+        self.open: dict[Watcher, Expected] = {}
+        self.written: list[Event] = []
+        self.delivered: Counter[str] = Counter()
+        self.unanswered = 0
+
+    def schedule(self) -> None:
+        self.is_scheduled = True
+
+    def change_store(self) -> list[Event]:
+        keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 2, 6]))
+        events = self.store.write(*((key, self.rng.choice(VALUES)) for key in keys))
+        self.written += events
+        for watcher in self.open:
+            self.expect(watcher, events)
+        return events
+
+    def expect(self, watcher: Watcher, events: list[Event]) -> None:
+        expected = self.open[watcher]
+        for event in events:
+            is_wanted = event.mod_revision >= expected.first and event.type not in expected.filters
+            if is_wanted and is_in_range(event.key, watcher.key, watcher.range_end):
+                expected.events.append(event)
+
+    def write(self) -> None:
+        if not (events := self.change_store()):
+            return
+        if self.rng.random() < 0.85:
+            self.hub.collect(self.store.revision, events)
+        else:
+            keys = [event.key for event in events]
+            spans = [(min(keys[:3]), max(keys[:3])), *((key, key) for key in keys[3:])]
+            self.hub.put_off(self.store.revision, spans)
+
+    def watch(self) -> None:
+        rng, now = self.rng, self.store.revision
+        start = rng.choice([0, now + 2, max(1, now + rng.randint(-6, 3))])
+        filters = rng.choice([[], [], [], [0], [1], [2]])
+        watcher = self.hub.watch(
+            *rng.choice(RANGES),
+            start,
+            watch_id=0,
+            sink=rng.choice(self.sinks),
+            prev_kv=rng.random() < 0.5,
+            filters=filters,
+        )
+        self.open[watcher] = Expected(start or now + 1, filters, is_protected=not 0 < start <= now)
+        self.expect(watcher, self.written)
+
+    def cancel(self) -> None:
+        if self.open:
+            watcher = self.rng.choice(list(self.open))
+            self.hub.cancel(watcher)
+            self.open.pop(watcher, None)
+
+    def block(self) -> None:
+        sink = self.rng.choice(self.sinks)
+        sink.capacity = self.rng.randrange(3)
+        if self.rng.random() < 0.5:
+            self.hub.hold_back(sink)
+
+    def resume(self) -> None:
+        for sink in self.sinks:
+            sink.capacity = -1
+            self.hub.resume(sink)
+
+    def catch_up(self) -> None:
+        """Like the server, call the hub only if it has announced work."""
+        if self.is_scheduled:
+            self.is_scheduled = self.hub.catch_up(self.rng.choice([1, 3, 512]))
+
+    def request_progress(self) -> None:
+        watchers = self.rng.sample(list(self.open), min(2, len(self.open)))
+
+        def check(revision: int | None) -> None:
+            self.unanswered -= 1
+            for expected in map(self.open.get, watchers if revision else ()):
+                assert expected.reached <= revision <= self.store.revision
+                assert all(event.mod_revision > revision for event in expected.events)
+                expected.reached = revision
+
+        self.unanswered += 1
+        self.hub.request_progress(watchers, check)
+
+    def compact(self) -> None:
+        self.store.compact(max(self.store.revision - self.rng.randrange(4), self.store.compact_revision, 1))
+
+    def break_holds(self) -> None:
+        self.store.break_holds()
+        for expected in self.open.values():
+            expected.is_protected = False
+
+    def restore(self) -> None:
+        self.hub.flush()
+        for _ in range(self.rng.randrange(4)):
+            self.change_store()
+        self.hub.restore(self.store)
+        assert not self.store.holds
+        self.break_holds()
+
+    def damage(self) -> None:
+        self.store.damaged = {
+            event.kv for event in self.rng.sample(self.written[-8:], min(1, len(self.written)))
+        }
+
+    def settle(self) -> None:
+        self.resume()
+        self.hub.flush()
+        while self.is_scheduled:
+            self.catch_up()
+        assert not any(expected.events for expected in self.open.values())
+        assert not self.store.holds
+        assert (self.hub.slow_watchers, self.hub.pending_revisions, self.unanswered) == (0, 0, 0)
+
+    def close(self) -> None:
+        while self.open:
+            self.cancel()
+        for now in range(100):
+            self.hub.tick(now)
+        assert not self.hub.needs_ticks
+
+    def check_counts(self) -> None:
+        hub, states = self.hub, Counter(watcher.state.name for watcher in self.open)
+        assert hub.revision == self.store.revision
+        assert hub.synced_watchers == states["SYNCED"] + states["WAITING"]
+        assert hub.slow_watchers == len(self.open) - hub.synced_watchers
+        assert hub.has_previous_watchers == any(
+            one.prev_kv for one in self.open if one.state is WatcherState.SYNCED
+        )
+        assert Counter(events=hub.delivered_events, responses=hub.delivered_responses) == self.delivered
+        assert hub.needs_ticks or not states["SYNCED"]
+        if not (hub.pending_revisions or self.is_scheduled):
+            assert not any(self.open[one].events for one in self.open if one.state is not WatcherState.VICTIM)

@@ -1,0 +1,72 @@
+"""What delays a compaction, what ends such a delay, and the compaction of a replay."""
+
+import pytest
+
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import Compacted
+from etcdpy.state.mvcc.bulk_compaction import remove_replaced_records
+from etcdpy.storage.backend import Bucket
+from tests.state.mvcc.conftest import Disk
+from tests.support.model import StoreModel
+
+
+def test_only_responses_at_older_revisions_hold_up_a_compaction(disk: Disk) -> None:
+    store, compactor = disk.store, disk.store.compactor
+    for name in ("old", "new"):
+        disk.put(b"a")
+        store.open_range(RangeRequest(key=b"a")).serve(name)
+    store.hold(1)
+    assert not compactor.is_held
+    store.compact(3)
+    assert (sorted(compactor.responses()), compactor.responses(only_holding=True)) == (
+        ["new", "old"],
+        ["old"],
+    )
+    compactor.break_holds()
+    assert (compactor.responses(), compactor.is_held) == (["new"], False)
+
+
+def test_nothing_is_removed_during_a_snapshot(disk: Disk) -> None:
+    disk.put(b"a")
+    disk.put(b"a")
+    disk.store.compact(3)
+    disk.store.compactor.pauses += 1
+    assert all(disk.store.compactor.step() for _ in range(20))
+    assert len(list(disk.backend.items(Bucket.KEY))) == 2
+
+
+def test_a_hash_fails_once_its_hold_is_broken(disk: Disk) -> None:
+    store = disk.store
+    disk.put(b"a")
+    disk.put(b"a")
+    disk.compact(2)
+    jobs = [store.compactor.hash_job(2, 10), store.hash_kv_job(3)]
+    store.compact(3)
+    store.compactor.break_holds()
+    for job in jobs:
+        with pytest.raises(Compacted):
+            job.step()
+
+
+def test_the_hash_of_a_compaction_is_known_after_its_first_request(disk: Disk) -> None:
+    hashes = disk.store.compactor.hashes
+    for revision in (2, 3):
+        disk.put(b"a")
+        disk.compact(revision)
+    assert (hashes.known(1), hashes.known(2)) == (None, None)
+    assert disk.store.hash_kv(2) == hashes.known(2)
+    hashes.drop_digests(3)
+    assert hashes.comparable_revisions == [2]
+
+
+@pytest.mark.parametrize("revision", [4, 7, 8])
+def test_a_bulk_compaction_leaves_the_records_of_a_usual_one(disk: Disk, revision: int) -> None:
+    model, flushes = StoreModel(), []
+    for is_put in (True, False, True, True, False, True, True):
+        for target in (disk, model):
+            target.put(b"a", b"v") if is_put else target.delete(b"a")
+        model.commit()
+    model.compact_revision = revision
+    remove_replaced_records(disk.backend, revision, lambda: flushes.append(disk.backend.flush_sync()))
+    assert dict(disk.backend.items(Bucket.KEY)) == model.records()
+    assert (disk.backend.entries(Bucket.LINKS), len(flushes)) == (model.revision - revision, 2)

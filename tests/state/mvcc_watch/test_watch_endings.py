@@ -1,0 +1,109 @@
+"""Which watchers a compaction or damage ends, and which ones it must spare."""
+
+import pytest
+
+from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watcher import WatcherState
+
+
+@pytest.fixture
+def hub(store):
+    store.rows_max = 4
+    hub = WatchHub(store)
+    hub.explain = lambda error: RuntimeError(f"explained: {error}")
+    return hub
+
+
+def put(store, hub, *keys, value=b"v"):
+    events = store.write(*((key, value) for key in keys))
+    hub.publish(store.revision, events)
+    return events
+
+
+def finish(hub):
+    while hub.catch_up():
+        pass
+
+
+def held_revisions(store):
+    return sorted(hold.revision for hold in store.holds)
+
+
+def test_compactions_wait_for_watchers_that_the_server_holds_back(store, hub, sink):
+    for watch_id, key in enumerate([b"a", b"a", b"b"]):
+        hub.watch(key, watch_id=watch_id, sink=sink)
+    store.compact(1)
+    sink.capacity = 0
+    hub.hold_back(sink)
+    for key in (b"a", b"b", b"c"):
+        put(store, hub, key)
+    assert held_revisions(store) == [1, 2]
+    store.compact(4)
+    hub.watch(b"c", b"", 4, watch_id=3, sink=sink)
+    finish(hub)
+    assert held_revisions(store) == [1, 2]
+    sink.capacity = 9
+    hub.resume(sink)
+    finish(hub)
+    assert (sorted(sink.responses), sink.compactions, store.holds) == ([0, 1, 2, 3], [], set())
+
+
+@pytest.mark.parametrize("end", ["resume", "close_stream"])
+def test_compactions_do_not_wait_for_a_slow_client(store, hub, sink, end):
+    hub.hold_back(sink)
+    getattr(hub, end)(sink)
+    hub.watch(b"a", watch_id=0, sink=sink)
+    sink.capacity = 0
+    put(store, hub, b"a")
+    assert (hub.slow_watchers, store.holds) == (1, set())
+
+
+@pytest.mark.parametrize("size", [1, 12])
+def test_a_damaged_record_ends_only_the_watchers_that_start_before_it(store, hub, sink, size):
+    store.damaged = {put(store, hub, *(b"k%d" % number for number in range(size)))[-1].kv}
+    put(store, hub, b"k")
+    for start in (2, 3):
+        hub.watch(b"k", b"l", start, watch_id=start, sink=sink)
+    finish(hub)
+    assert (sink.errors, list(sink.responses)) == ([(2, "explained: damaged")], [3])
+
+
+def test_a_damaged_previous_value_ends_only_the_watchers_that_need_it(store, hub, sink):
+    store.damaged = {put(store, hub, b"a")[0].kv}
+    hub.watch(b"a", b"z", watch_id=0, sink=sink, prev_kv=True)
+    hub.watch(b"a", b"z", watch_id=1, sink=sink)
+    for key in (b"b", b"a", b"c"):
+        hub.collect(store.revision + 1, store.write((key, b"v")))
+    hub.watch(b"a", b"z", 5, watch_id=2, sink=sink, prev_kv=True)
+    finish(hub)
+    assert sink.errors == [(0, "explained: damaged")]
+    assert [b"".join(key for _, keys in sink.keys(one) for key in keys) for one in range(3)] == [
+        b"b",
+        b"bac",
+        b"c",
+    ]
+
+
+def test_watchers_in_all_states_are_ended_once(store, hub, sink):
+    watchers = [
+        hub.watch(key, b"", start, watch_id=0, sink=sink)
+        for key, start in [(b"a", 0), (b"b", 0), (b"a", 1), (b"a", 9), (b"a", 9)]
+    ]
+    sink.capacity = 1
+    hub.collect(2, store.write((b"a", b"v"), (b"b", b"v")))
+    ended = []
+    sink.unreadable = lambda watcher, _error: (ended.append(watcher), hub.cancel(watchers[-1]))
+    hub.end_all(RuntimeError())
+    assert sorted(map(watchers.index, ended)) == [0, 1, 2, 3]
+    assert {watcher.state for watcher in watchers} == {WatcherState.CLOSED}
+    assert sink.keys(0) == [(2, [b"a"])]
+
+
+def test_a_stream_has_a_timer_until_it_is_closed(hub, sink, sink_type):
+    hub.open_stream(sink)
+    assert (hub.streams, hub.needs_ticks) == (1, True)
+    assert [hub.tick(now) for now in (0, 599, 600, 601, 1200)] == [0, 0, 1, 0, 1]
+    hub.open_stream(other := sink_type())
+    hub.close_stream(sink)
+    hub.close_stream(other)
+    assert (hub.streams, hub.needs_ticks) == (0, False)

@@ -1,0 +1,187 @@
+"""How the hub divides its work into steps, and what happens to a watcher between two of them."""
+
+import pytest
+
+from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch import LARGE_PASSES_MAX, UNSENT_STEPS_MAX
+from etcdpy.state.mvcc.watcher import WatcherState
+from etcdpy.state.mvcc.watcher_index import WatcherIndex
+from tests.state.mvcc_watch.test_watch_endings import finish, held_revisions, put
+
+ROWS = 8
+KEYS = [b"k%02d" % number for number in range(99)]
+
+
+@pytest.fixture
+def hub(store):
+    store.rows_max = ROWS
+    return WatchHub(store)
+
+
+def watch(hub, sink, count=1, start=0, **options):
+    return [hub.watch(b"k", b"l", start, watch_id=start, sink=sink, **options) for _ in range(count)]
+
+
+def collect(store, hub, *keys, value=b"v"):
+    hub.collect(store.revision + 1, store.write(*((key, value) for key in keys)))
+
+
+def responses_of_steps(hub):
+    counts, has_more = [], True
+    while has_more:
+        before = hub.delivered_responses
+        has_more = hub.catch_up()
+        counts.append(hub.delivered_responses - before)
+    return counts
+
+
+def test_large_responses_count_as_several(store, hub, sink):
+    watch(hub, sink, 3)
+    watch(hub, sink, 7, filters=[1])
+    collect(store, hub, b"k", value=bytes(20_000))
+    assert responses_of_steps(hub) == [4, 4, 2]
+    assert len(set(map(id, sink.batches))) == 2
+    put(store, hub, b"k", value=bytes(20_000))
+    assert len(sink.batches) == 20
+
+
+@pytest.mark.parametrize("start", [0, 99])
+def test_progress_requests_are_answered_in_steps(store, hub, sink, start):
+    watchers, answers = watch(hub, sink, 15) + watch(hub, sink, start=start), []
+    collect(store, hub, b"k")
+    for _ in range(12):
+        hub.request_progress(watchers, answers.append)
+    hub.catch_up()
+    answers.clear()
+    hub.catch_up()
+    assert answers == [None if start else 2] * (ROWS // 2)
+
+
+def test_revisions_are_deferred_only_while_much_is_unsent(store, hub, sink):
+    watch(hub, sink, filters=[1])
+    half = bytes(1024 * (UNSENT_STEPS_MAX * ROWS // 2 - 1))
+    for values, slow_watchers in [
+        ([half, half, b""], 0),
+        ([half, half, b""], 0),
+        ([half, half, None, b""], 1),
+    ]:
+        for value in values:
+            collect(store, hub, b"k", value=value)
+        assert hub.slow_watchers == slow_watchers
+        assert held_revisions(store) == [store.revision - 1] * slow_watchers
+        finish(hub)
+
+
+def test_filtered_events_are_no_backlog(store, hub, sink):
+    watch(hub, sink, filters=[0])
+    for _ in range(4):
+        collect(store, hub, b"k", value=bytes(200_000))
+    assert hub.slow_watchers == 0
+
+
+@pytest.mark.parametrize(("count", "slow_watchers"), [(ROWS, 0), (ROWS + 1, ROWS + 1)])
+def test_many_watchers_of_a_future_revision_start_in_steps(store, hub, sink, count, slow_watchers):
+    watch(hub, sink, count, start=3)
+    put(store, hub, b"k")
+    put(store, hub, b"k")
+    assert hub.slow_watchers == slow_watchers
+
+
+@pytest.mark.patches
+@pytest.mark.usefixtures("slow_disk")
+def test_previous_values_from_the_disk_are_read_in_steps(store, hub, sink):
+    watchers = watch(hub, sink, prev_kv=True) + watch(hub, sink)
+    put(store, hub, *KEYS[:6])
+    assert [one.state for one in watchers] == [WatcherState.UNSYNCED, WatcherState.SYNCED]
+    assert responses_of_steps(hub) == [0, 0, 0, 0, 1]
+
+
+@pytest.mark.parametrize(
+    ("revisions", "keys", "value_bytes", "watchers", "responses"),
+    [
+        (1, 1, 1, 5, [0, 0, 2, 2, 1]),
+        (1, 1, 120_000, 2, [1, 1]),
+        (1, ROWS, 1, 1, [1]),
+        (2, 20, 1, 1, [0, 0, 1, 0, 0, 1]),
+        (3 * ROWS, 1, 1, 1, [1, 1, 1]),
+        (1, 6, 63 * 1024, 1, [0, 0, 1]),
+        (6, 1, 63 * 1024, 1, [1, 1, 1]),
+        (6, 1, 62 * 1024, 1, [1, 1]),
+    ],
+)
+def test_the_steps_of_catching_up(store, hub, sink, revisions, keys, value_bytes, watchers, responses):
+    for _ in range(revisions):
+        put(store, hub, *KEYS[:keys], value=bytes(value_bytes))
+    watch(hub, sink, watchers, start=2)
+    assert responses_of_steps(hub) == responses
+    assert hub.delivered_events == revisions * keys * watchers
+
+
+def test_the_oldest_the_newest_and_the_longest_waiting_watcher_take_turns(store, hub, sink):
+    for key in KEYS:
+        put(store, hub, key)
+    for start in (35, 2, 70):
+        watch(hub, sink, start=start)
+    for start in (2, 70, 35) * 2:
+        hub.catch_up()
+        assert sink.responses.popitem()[0] == start
+
+
+def test_few_large_revisions_are_in_memory_at_once(store, hub, sink):
+    for start in range(2, 4 + LARGE_PASSES_MAX):
+        put(store, hub, *KEYS)
+        watch(hub, sink, start=start)
+    hub.catch_up()
+    assert held_revisions(store) == [1]
+    passes = [len(store.holds) for _ in range(10) if hub.catch_up()]
+    assert passes == [1, 2, 2, 3, 3, 4, 4, 4, 4, 4]
+
+
+def test_a_watcher_that_resumes_while_the_outbox_is_full_receives_nothing_twice(store, hub, sink, sink_type):
+    watch(hub, sink)
+    watch(hub, sink_type(), 3 * ROWS)
+    sink.capacity = 0
+    for key in KEYS[:2]:
+        collect(store, hub, key, value=bytes(40_000))
+    hub.flush()
+    sink.capacity = 9
+    hub.resume(sink)
+    finish(hub)
+    assert sink.keys(0) == [(3, KEYS[:2])]
+
+
+def test_progress_is_never_behind_a_watcher_that_has_started_meanwhile(store, hub, sink):
+    watchers, answers = watch(hub, sink, 2 * ROWS), []
+    collect(store, hub, b"k")
+    hub.request_progress(watchers, answers.append)
+    collect(store, hub, b"other")
+    watchers += watch(hub, sink)
+    finish(hub)
+    hub.request_progress(watch(hub, sink, start=4), answers.append)
+    assert answers == [3, None]
+
+
+def test_older_events_make_a_progress_response_unnecessary(store, hub, sink):
+    put(store, hub, b"k")
+    watch(hub, sink, start=2, progress_notify=True)
+    hub.tick(0)
+    finish(hub)
+    hub.tick(600)
+    assert sink.progresses == []
+
+
+def test_a_deferred_revision_affects_exactly_the_watchers_of_its_spans(store, hub, sink):
+    watchers = [hub.watch(bytes([key]), watch_id=0, sink=sink) for key in b"abcdefghi"]
+    watchers += [hub.watch(b"c", b"d", watch_id=0, sink=sink)]
+    hub.put_off(2, [(b"d", b"g"), (b"e", b"e"), (b"b", b"b"), (b"g", b"h"), (b"g0", b"g0")])
+    assert b"".join(one.key for one in watchers if one.state is WatcherState.SYNCED) == b"acic"
+
+
+@pytest.mark.parametrize("range_end", [b"", b"z"])
+def test_the_groups_of_cancelled_watchers_do_not_pile_up(hub, sink, range_end):
+    index = WatcherIndex()
+    for key in (b"a", b"b", b"c"):
+        index.add(watcher := hub.watch(key, range_end, watch_id=0, sink=sink))
+        index.remove(watcher)
+        assert index.find(key) == index.groups() == [index.group_of(watcher)]
+        assert len(index._by_key) + len(index._by_range) == 1
