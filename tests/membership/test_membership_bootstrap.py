@@ -15,6 +15,7 @@ from etcdpy.state.cluster.bootstrap import (
     join_cluster,
     new_cluster,
 )
+from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.member import MemberRecord, decode_context
 from etcdpy.state.cluster.urls import parse_initial_cluster
 
@@ -53,6 +54,9 @@ def test_new_cluster_has_the_ids_and_first_entries_of_etcd() -> None:
 def test_invalid_initial_clusters_are_refused(text: str, name: str, message: str) -> None:
     with pytest.raises(BootstrapError) as caught:
         new_cluster(parse_initial_cluster(text), "t", name)
+    assert str(caught.value) == message
+    with pytest.raises(BootstrapError) as caught:
+        join_cluster(parse_initial_cluster(text), name, 1, [])
     assert str(caught.value) == message
 
 
@@ -106,3 +110,35 @@ def test_member_that_has_lost_its_data_is_refused() -> None:
     check_not_bootstrapped(local, [local])
     with pytest.raises(BootstrapError, match=f"^member {local.id:x} has already been bootstrapped$"):
         check_not_bootstrapped(local, [replace(local, client_urls=("http://c:1",))])
+
+
+def test_other_members_may_have_started_before() -> None:
+    cluster = new_cluster(parse_initial_cluster(THREE), "t", "n1")
+    assert {member.name for member in cluster.others} == {"n2", "n3"}
+    check_not_bootstrapped(cluster.local, [replace(cluster.others[0], client_urls=("http://c:1",))])
+
+
+@pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+def test_each_member_finds_itself(name: str) -> None:
+    cluster = new_cluster(parse_initial_cluster(THREE), "t", name)
+    assert cluster.local.name == name
+    assert join_cluster(parse_initial_cluster(THREE), name, cluster.id, iter(cluster.members)) == cluster
+
+
+def test_two_running_members_cannot_match_one_name() -> None:
+    running = [MemberRecord(1, ("http://a:1",)), MemberRecord(2, ("http://A:1",))]
+    with pytest.raises(BootstrapError, match="unmatched member"):
+        join_cluster(parse_initial_cluster("a=http://a:1,b=http://b:1"), "a", 1, running, str.lower)
+
+
+def test_a_repeated_advertised_url_is_refused() -> None:
+    with pytest.raises(BootstrapError, match=f"^failed to resolve {LISTED},{LISTED},{ADVERTISED} to match"):
+        check_advertised_urls([LISTED, ADVERTISED, LISTED], {"a": [ADVERTISED, LISTED]}, "a")
+
+
+@pytest.mark.parametrize("was_called", [False, True])
+def test_only_a_valid_founding_report_shows_that_a_peer_has_no_data(was_called: bool) -> None:
+    report = FoundingReport(Stage.EMPTY, 1, 2, ("http://c:1",), "process", was_called)
+    assert FoundingReport.from_response(200, report.encode()) == report
+    for status, body in [(404, report.encode()), (200, b"<html>"), (200, b'{"stage":"empty"}')]:
+        assert FoundingReport.from_response(status, body) == FoundingReport(Stage.USED)

@@ -1,10 +1,18 @@
-"""The choice of the newest state and of the segments that pruning keeps, as tables without an archive."""
+"""The choice of the files for a moment and of those that pruning keeps, as tables without an archive."""
 
 from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.operations.backup.decision import Refusal, choose_newest, first_kept_segment
+from etcdpy.operations.backup.decision import (
+    Choice,
+    Refusal,
+    choose_newest,
+    choose_revision,
+    choose_time,
+    first_kept_segment,
+    foreign_segments,
+)
 from etcdpy.operations.backup.errors import DamagedError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.log_map import LogMap, Segment
@@ -79,3 +87,57 @@ def test_the_newest_state(bases, log, expected):
 )
 def test_the_first_segment_that_is_kept_for_a_base(last_indexes, expected):
     assert first_kept_segment(last_indexes, 20) == expected
+
+
+def test_the_segment_in_which_a_revision_ends():
+    base = SimpleNamespace(index=5, revision=3)
+    rows = [(1, 5, 1, 3), (6, 9, 3, 6), (10, 12, 6, 6), (13, 15, 6, 8), (14, 14, 7, 7), (16, 17, 8, 8)]
+    segments = [
+        Segment(first, 0, before, Mark(last, after, 0), "", "") for first, last, before, after in rows
+    ]
+    choices = [choose_revision(base, segments, revision) for revision in (2, 3, 5, 6, 7, 8, 9)]
+    assert [one and one.last_index for one in choices] == [None, 9, 9, 15, 15, 17, None]
+    assert choose_revision(base, [], 3) == Choice(base, 3, 5)
+
+
+def test_the_mark_and_the_base_of_a_time():
+    bases = [SimpleNamespace(index=index, mark=Mark(index, 0, 10 * index)) for index in (5, 8)]
+    choices = [choose_time(bases, [Mark(3, 0, 30), Mark(7, 0, 70)], time) for time in (29, 49, 50, 79, 80)]
+    assert [one and (one.base.index, one.last_index) for one in choices] == [
+        None,
+        None,
+        (5, 5),
+        (5, 7),
+        (8, 8),
+    ]
+
+
+def test_each_doubt_about_a_time_has_one_warning():
+    for doubt, words in [
+        ("is_after_end", "ends before"),
+        ("has_late_writes", "lack"),
+        ("is_clock_wrong", "clock"),
+    ]:
+        (warning,) = Choice(None, 0, 0, **{doubt: True}).time_warnings()
+        assert words in warning
+
+
+@pytest.mark.parametrize(
+    ("bases", "change", "foreign"),
+    [
+        ("5", {}, []),
+        ("5", {"previous_digest": "other", "digest": "other"}, [10]),
+        ("", {"previous_digest": "other"}, [10]),
+        ("9", {"previous_digest": "other"}, [10]),
+        ("10", {"previous_digest": "other"}, []),
+        ("10", {"revision_before": 1}, [10]),
+        ("5", {"first_index": 11, "revision_before": 1}, []),
+    ],
+    ids=str,
+)
+def test_a_segment_of_another_history_is_named_once(bases, change, foreign):
+    first, second, third = (one._replace(digest="linked") for one in parse_log("6-9 10-19 20-29").segments)
+    log = LogMap([first, second._replace(**change), third], {})
+    assert [
+        one.first_index for _, one in foreign_segments(list(map(parse_base, bases.split())), log)
+    ] == foreign
