@@ -1,0 +1,48 @@
+"""The code that is mutated, and the tests that have to notice it."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+class Area(NamedTuple):
+    modules: list[str]
+    """Patterns below `etcdpy`."""
+    tests: list[str]
+    """Paths below `tests`."""
+    has_servers: bool = False
+    """Whether the tests wait for real servers, so that one may fail by chance."""
+
+    def paths(self) -> list[Path]:
+        return [path for pattern in self.modules for path in sorted((ROOT / "etcdpy").glob(pattern))]
+
+
+def each(template: str, names: str) -> list[str]:
+    return [template.format(name) for name in names.split()]
+
+
+REPAIR, AGREEMENT = "file_decisions source_decisions hand_over", "copy_decision votes"
+RECIPES = "election lock* queue_* semaphore transaction unique_entry waiting_line work_queue"
+AREAS = {
+    "raft": Area(["raft/*.py"], ["raft"]),
+    "wal": Area(["storage/wal/*.py"], ["storage/wal"]),
+    "mvcc": Area(["state/mvcc/*.py"], ["state/mvcc", "state/mvcc_watch"]),
+    "lease": Area(["state/lease/*.py"], ["state/lease"]),
+    "auth": Area(["state/auth/*.py"], ["state/auth"]),
+    "membership": Area(["state/cluster/*.py"], ["membership"]),
+    "repair": Area(each("server/repair/{}.py", REPAIR), each("server/repair/test_{}.py", REPAIR)),
+    "agreement": Area(
+        each("server/agreement/{}.py", AGREEMENT), each("server/agreement/test_{}.py", AGREEMENT)
+    ),
+    "backup": Area(
+        each("operations/backup/{}.py", "decision log_map"),
+        each("operations/backup/test_{}.py", "decision overlaps random_archives"),
+    ),
+    "recipes": Area(
+        each("client/recipes/{}.py", RECIPES),
+        each("client/test_{}.py", "client_recipes client_ownership queue_retries semaphore work_queue"),
+        has_servers=True,
+    ),
+}
+DEFAULT_AREAS = [name for name, area in AREAS.items() if not area.has_servers]

@@ -1,0 +1,82 @@
+"""The mutation tester itself, and its list of survivors."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.mutants.areas import AREAS, ROOT
+from tests.mutants.functions import functions_of
+from tests.mutants.operators import mutants_of
+from tests.mutants.survivors import read_survivors
+
+EXAMPLE = """
+def example(items, low):
+    kept = [item for item in items if item]
+    if low is None:
+        return kept
+    kept = sorted(kept)
+    return items and low < kept < items
+"""
+# Tests that detect each mutant of one function in a different way, or not at all.
+TESTS = """
+import os, signal
+from etcdpy.state.cluster.membership import quorum
+
+def test_quorum():
+    while quorum(6) == 2:
+        pass
+    if quorum(6) == 13:
+        os.kill(os.getpid(), signal.SIGKILL)
+    assert quorum(6) != 3
+"""
+
+
+def test_each_listed_survivor_exists() -> None:
+    listed = read_survivors()
+    places = {tuple(line.split()[1].split(":")[:2]) for line in listed}
+    files = {file for file, _ in places}
+    paths = [path for area in AREAS.values() for path in area.paths() if path.name in files]
+    functions = [one for path in paths for one in functions_of(path) if (path.name, one.name) in places]
+    existing = {str(mutant) for function in functions for mutant in mutants_of(function)}
+    assert [line for line in listed if line not in existing] == [], "remove these lines of survivors.txt"
+
+
+def test_the_files_of_each_area_exist() -> None:
+    for area in AREAS.values():
+        assert all(any((ROOT / "etcdpy").glob(pattern)) for pattern in area.modules), area
+        assert all((ROOT / "tests" / path).exists() for path in area.tests), area
+
+
+def test_single_statements_and_parts_of_conditions_are_removed(tmp_path: Path) -> None:
+    (tmp_path / "example.py").write_text(EXAMPLE)
+    (function,) = functions_of(tmp_path / "example.py")
+    assert [mutant.change.partition(" in ")[0] for mutant in mutants_of(function)] == [
+        "item -> True",
+        "low is None -> True",
+        "low is None -> low is not None",
+        "return kept -> pass",
+        "kept = sorted(kept) -> pass",
+        "items -> True",
+        "low < kept < items -> True",
+        "low < kept < items -> low <= kept < items",
+        "low < kept < items -> low < kept <= items",
+        "low < kept < items -> kept < items",
+        "low < kept < items -> low < kept",
+    ]
+
+
+@pytest.mark.slow
+def test_a_run_outlasts_a_hang_and_a_crash_and_fails_on_a_survivor(tmp_path: Path) -> None:
+    (tmp_path / "test_example.py").write_text(TESTS)
+    arguments = ["membership", "--only", "membership.py:quorum", "--tests", str(tmp_path)]
+    run = subprocess.run(
+        [sys.executable, "-m", "tests.mutants", *arguments],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    verdicts = [line.split()[0] for line in run.stdout.splitlines() if "membership.py:quorum" in line]
+    assert (verdicts, run.returncode) == (["timeout", "crashed", "killed", "survived"], 1), run
