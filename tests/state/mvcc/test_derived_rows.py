@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 from google_crc32c import extend
 
-from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc import CorruptStore, Store
 from etcdpy.state.mvcc.compaction_hash import RUN_DIGESTS_MIN, CompactionHash, CompactionHashes, record_digest
 from etcdpy.state.mvcc.key_index import depth_of, describes, split_link
 from etcdpy.state.mvcc.record_import import import_records
@@ -98,3 +98,11 @@ def test_the_hash_of_all_buckets_covers_their_names_and_rows(disk: Disk) -> None
         for one in ETCD_BUCKETS
     ]
     assert (value, disk.backend.open_readers) == (extend(0, b"".join(parts)), readers)
+
+
+@pytest.mark.parametrize(
+    "data", [b"\x0a\x00\x10\x02\x18\x02\x20\x01", b"\x0a\x01a\x10" + b"\xff" * 9 + b"\x01"]
+)
+def test_no_entry_is_derived_from_an_empty_key_or_a_negative_revision(disk: Disk, data: bytes) -> None:
+    with pytest.raises(CorruptStore, match=r"no key|negative"):
+        import_records(disk.backend, [(encode_revision(2), data)], ())

@@ -178,3 +178,21 @@ def test_an_import_writes_in_batches_and_decodes_usual_puts_itself(
     assert [len(rows) for bucket, rows in calls if rows and bucket == Bucket.KEY] == progress[:3] == batches
     assert [len(rows) for bucket, rows in calls if rows and bucket == Bucket.INDEX] == [4, 4, 1]
     assert [int.from_bytes(count) for _, count in disk.backend.items(Bucket.COUNTS)] == [3, 3, 3]
+
+
+def test_an_estimate_does_not_look_ahead_of_a_large_page(disk: Disk, store: Store) -> None:
+    disk.put_all(KEYS)
+    store.rows_max = 512
+    store.backend.take()
+    store.open_range(RangeRequest(key=b"0", range_end=b"2", limit=700)).estimate_size([])
+    assert len(store.backend.scanned) == 512
+
+
+def test_a_sort_without_a_limit_scans_merges_and_returns_each_key_once(disk: Disk, store: Store) -> None:
+    disk.put_all(KEYS[:50])
+    store.rows_max = 10
+    reader, rows = store.open_range(RangeRequest(key=b"0", range_end=b"1", sort_order="DESCEND")), 0
+    while not reader.at_end:
+        reader.read()
+        rows += reader.rows
+    assert rows == 3 * 50

@@ -95,6 +95,13 @@ def test_the_estimate_of_a_long_list_uses_the_counts_and_a_sample(disk: Disk) ->
     assert open_list(store, count_only=True, revision=2).estimate_size([]) == 2 * CHANGE_COST * COUNTED
 
 
+def test_an_estimate_samples_no_value_beyond_the_limit(disk: Disk) -> None:
+    disk.put_all(KEYS[2:9], bytes(3000))
+    for _ in range(2):
+        disk.put_all(KEYS[:2])
+    assert open_list(Store(disk.backend, rows_max=2), revision=3, limit=1).estimate_size([]) < 100
+
+
 def test_an_estimate_leaves_damage_to_the_read(disk: Disk) -> None:
     disk.put(b"k1")
     disk.backend.delete(Bucket.KEY, encode_revision(2))

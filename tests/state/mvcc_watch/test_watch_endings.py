@@ -107,3 +107,14 @@ def test_a_stream_has_a_timer_until_it_is_closed(hub, sink, sink_type):
     hub.close_stream(sink)
     hub.close_stream(other)
     assert (hub.streams, hub.needs_ticks) == (0, False)
+
+
+def test_collected_events_precede_the_end_of_a_compacted_watcher(store, hub, sink):
+    hub.watch(b"a", watch_id=0, sink=sink)
+    hub.watch(b"a", b"", 1, watch_id=1, sink=sink)
+    hub.collect(2, store.write((b"a", b"v")))
+    store.compact(2)
+    earlier = []
+    sink.compacted = lambda *_: earlier.extend(sink.keys(0))
+    finish(hub)
+    assert earlier == [(2, [b"a"])]

@@ -120,7 +120,7 @@ def test_the_steps_of_catching_up(store, hub, sink, revisions, keys, value_bytes
 def test_the_oldest_the_newest_and_the_longest_waiting_watcher_take_turns(store, hub, sink):
     for key in KEYS:
         put(store, hub, key)
-    for start in (35, 2, 70):
+    for start in (35, 2, 70, 55):
         watch(hub, sink, start=start)
     for start in (2, 70, 35) * 2:
         hub.catch_up()
@@ -168,6 +168,8 @@ def test_older_events_make_a_progress_response_unnecessary(store, hub, sink):
     finish(hub)
     hub.tick(600)
     assert sink.progresses == []
+    hub.tick(1200)
+    assert sink.progresses == [(2, 2)]
 
 
 def test_a_deferred_revision_affects_exactly_the_watchers_of_its_spans(store, hub, sink):
@@ -185,3 +187,11 @@ def test_the_groups_of_cancelled_watchers_do_not_pile_up(hub, sink, range_end):
         index.remove(watcher)
         assert index.find(key) == index.groups() == [index.group_of(watcher)]
         assert len(index._by_key) + len(index._by_range) == 1
+
+
+def test_watchers_of_nearby_revisions_share_all_passes(store, hub, sink):
+    for key in KEYS[: 3 * ROWS]:
+        put(store, hub, key)
+    for start in (2, 3):
+        watch(hub, sink, start=start)
+    assert responses_of_steps(hub) == [2, 2, 2]
