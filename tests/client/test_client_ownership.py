@@ -399,6 +399,13 @@ def timed_out():
     return Unavailable("timed out", grpc.StatusCode.DEADLINE_EXCEEDED)
 
 
+def test_free_lock_is_taken_without_waiting_although_two_members_fail(client, monkeypatch):
+    fail_transactions(
+        client, monkeypatch, [Unavailable("reset", grpc.StatusCode.UNAVAILABLE) for _ in range(2)]
+    )
+    assert client.lock("name", ttl=TTL_S).acquire(0)
+
+
 @pytest.fixture
 def guards(client, monkeypatch):
     """The coroutines that would look for delayed writes in the background. They are not started."""

@@ -402,3 +402,14 @@ def test_wrong_arguments_fail_at_the_call(client, call, error, text):
     with pytest.raises(error, match=text):
         call(client)
     assert client.get(prefix("")).count == 0
+
+
+@pytest.mark.parametrize("is_response_lost", [False, True])
+def test_key_in_the_line_is_reused_unless_a_delayed_write_may_create_it(client, queue, is_response_lost):
+    queue.put_many(["a", "b"])
+    with client.watch(prefix("q.queue/line/"), only="put") as watch:
+        if is_response_lost:
+            intercept(client, b"/line/", lose_response)
+        assert drain(queue) == [b"a", b"b"]
+        first, second = itertools.islice(watch, 2)
+    assert (first.kv.key != second.kv.key) == is_response_lost

@@ -251,6 +251,29 @@ def test_a_follower_lags_once_and_only_while_it_needs_compacted_entries(end: str
     assert kinds(answers(member)) == ["APP"] * (end == "caught up")
 
 
+def test_a_postponed_transfer_ends_with_its_term() -> None:
+    member = follower(2, check_quorum=False)
+    tick(member)
+    for term in (2, 4):
+        for kind in ("PRE_VOTE_RESP", "VOTE_RESP"):
+            for voter in (3, 4):
+                receive(member, kind, voter, term=term)
+        assert (member.node.role, member.node.is_elected_early) == (Role.LEADER, term == 2)
+        if term == 2:
+            member.node.transfer_leader(3)
+            receive(member, "HEARTBEAT", 1, term=3)
+            tick(member, 2 * ELECTION_TICKS)
+    tick(member)
+    assert member.node.takes_proposals
+
+
+def test_an_acknowledgement_fills_the_whole_window() -> None:
+    member = leader(message_bytes_max=1, inflight_messages_max=3)
+    member.node.propose([b"a"] * 5)
+    answers(member)
+    assert [one.index for one in receive(member, "APP_RESP", 3, index=3) if one.entries] == [3, 4, 5]
+
+
 # ---- followers
 
 

@@ -12,6 +12,7 @@ from etcdpy.operations.backup.decision import (
     choose_time,
     first_kept_segment,
     foreign_segments,
+    undelivered_overlap,
 )
 from etcdpy.operations.backup.errors import DamagedError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
@@ -47,7 +48,12 @@ def parse_base(word):
         ("5 25", "6-90 10-19 20-29", 90),
         ("5 ^19", "6-9 ^20-29", 29),
         ("5", "6-9 11-19", Refusal(10)),
+        ("5", "7-9", Refusal(6)),
         # Damage
+        ("5", "6-9 20!", Refusal(10)),
+        ("5 25", "6! 9-9 10! 30-39", Refusal(10)),
+        ("5 25", "10-19! 30-39", Refusal(26)),
+        ("5 25", "10! 30!", Refusal(10)),
         ("5", "6-9 10!", Refusal(10)),
         ("5 12", "6-9 10! 20-29", Refusal(10)),
         ("5 12", "6! 10-19 30-39", Refusal(20)),
@@ -56,6 +62,8 @@ def parse_base(word):
         ("5 12", "6-20! 10-19", Refusal(6)),
         ("5", "6-15 8-19 10! 16-29", 29),
         # Errors of the store
+        ("5", "6-9 20?", Refusal(10)),
+        ("5 ^10 25", "6-9 10? 20-29", Refusal(10)),
         ("5 25", "6? 10? 20-29", 29),
         ("5 25", "6-9 10? 20-29", 29),
         ("5 ^9 25", "6-7 10? 20-29", 29),
@@ -141,3 +149,20 @@ def test_a_segment_of_another_history_is_named_once(bases, change, foreign):
     assert [
         one.first_index for _, one in foreign_segments(list(map(parse_base, bases.split())), log)
     ] == foreign
+
+
+def test_an_overlapping_segment_follows_the_one_that_ends_last_and_may_continue_any():
+    log = parse_log("1-5 6-9 7-8 8-9! 9-9 10-19")
+    assert [(one.first_index, other.first_index) for one, other in log.successions()] == [
+        (1, 6),
+        (6, 7),
+        (6, 9),
+        (6, 10),
+    ]
+    assert log.covering(8).first_index == 7
+    segments = [one._replace(digest="linked") if one.first_index in (1, 9) else one for one in log.usable]
+    assert list(foreign_segments([], LogMap(segments, {}))) == []
+
+
+def test_without_a_base_only_the_start_of_the_log_follows_no_pruned_file():
+    assert [undelivered_overlap([], parse_log(f"{first}? 10-19"), 19) for first in (1, 2)] == [None, 2]

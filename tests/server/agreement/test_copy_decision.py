@@ -36,6 +36,7 @@ COPIES = {
     "no file, outvoted now": (DIFFERING, known({2: OPEN}, NO_FILE, THIRD_AGREES), ""),
     "no file, and an old vote": (DIFFERING, known({2: LATER}, NO_FILE, THIRD_AGREES), "no damage"),
     "only the recipient knows, outvoted": (DIFFERING, known({}, NO_FILE, THIRD_AGREES), ""),
+    "only the recipient knows, any vote": (DIFFERING, known({}, NO_FILE, says(1, agreed={3: 0})), ""),
     "only the recipient knows, no vote": (DIFFERING, known({}, NO_FILE), "no damage"),
 }
 

@@ -43,6 +43,9 @@ STALLS = {
     "the second time": (14, 1, {}, BACK_OFF),
     "the second time, later": (15, 1, {}, HandOver(3)),
     "the third time": (29, 2, {}, BACK_OFF),
+    "the third time, later": (30, 2, {}, HandOver(3)),
+    "twice the shorter of two stalls": (60, 0, {2: 30, 3: 40}, HandOver(2)),
+    "an earlier release beside two slow voters": (60, 0, {4: 30, 5: 40}, HandOver(3)),
     "the back-off is capped": (120, 5000, {}, HandOver(3)),
 }
 

@@ -97,7 +97,7 @@ def test_the_length_of_a_record_from_a_value_hides_no_later_append() -> None:
 
 def test_a_hard_state_whose_end_is_missing_is_not_read() -> None:
     head = encode("c m e10.2 h2.7.8")
-    torn = encode(f"h2.7.{1 << 20}")[:24]  # its last bytes are in the next sector
-    for rest, is_later in [("h2.7.9", False), ("s8 h2.7.9", True)]:
+    torn = encode("h3.7.137")[:24]  # without its last byte, the commit index would be 9
+    for rest, is_later in [("h3.7.9", False), ("s8 h3.7.9", True)]:
         data = head.ljust(1024 - len(torn), b"\0") + torn + encode(f"_512 {rest}")
         assert has_later_append(data, len(head), 0, 0) == is_later

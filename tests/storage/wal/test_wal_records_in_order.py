@@ -132,8 +132,15 @@ def test_a_snapshot_keeps_later_entries_only_if_it_is_of_their_log(disk: SimDisk
 
 
 def test_the_terms_of_replaced_entries_do_not_count() -> None:
-    recovered = recover(encode("c m s0 h1.7.0 e1.1 e2.3 e3.3 e2.2 e3.2"))
+    recovered = recover(encode("c m s0 h1.7.0 e1.1 e2.3 e3.3 e2.1 e3.2"))
     assert recovered.hard_state == raft_pb2.HardState(term=2, vote=0, commit=0)
+
+
+def test_a_corrected_term_is_written_to_the_log(disk: SimDisk) -> None:
+    disk.make_directory(DIRECTORY)
+    disk.write(PATH, encode("c m s0 h1.7.0 e1.2"))
+    log, _ = Log.open(DIRECTORY, SnapshotRecord(), segment_bytes=512, files=disk)
+    assert log.hard_state == Writer.state(2, 0, vote=0)
 
 
 def test_a_held_index_keeps_its_segment_up_to_the_limit(disk: SimDisk) -> None:
