@@ -92,7 +92,12 @@ def test_watchers_in_all_states_are_ended_once(store, hub, sink):
     sink.capacity = 1
     hub.collect(2, store.write((b"a", b"v"), (b"b", b"v")))
     ended = []
-    sink.unreadable = lambda watcher, _error: (ended.append(watcher), hub.cancel(watchers[-1]))
+
+    def end_and_cancel_the_last(watcher, _error):
+        ended.append(watcher)
+        hub.cancel(watchers[-1])
+
+    sink.unreadable = end_and_cancel_the_last
     hub.end_all(RuntimeError())
     assert sorted(map(watchers.index, ended)) == [0, 1, 2, 3]
     assert {watcher.state for watcher in watchers} == {WatcherState.CLOSED}
