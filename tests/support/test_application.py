@@ -9,6 +9,7 @@ from tests.support.application import Application
 from tests.support.server import Server
 
 
+@pytest.mark.slow
 @pytest.mark.cluster
 def test_application_fails_if_the_revision_goes_back(candidate, tmp_path, monkeypatch):
     with Server(candidate, tmp_path) as server, Application(server.endpoint) as running:

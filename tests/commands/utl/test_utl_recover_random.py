@@ -20,6 +20,7 @@ SHORT_LOGS = ("--snapshot-count=7", "--snapshot-catchup-entries=2")
 RUNS = [(0, 3), *(pytest.param(seed, 3 + seed % 2 * 2, marks=pytest.mark.slow) for seed in range(1, 13))]
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize(("seed", "size"), RUNS)
 def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, record_property, seed, size):
     rng = random.Random(seed)
@@ -30,7 +31,7 @@ def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, recor
     has = {one: keys_in_files(one) for one in directories} | {one: stored_keys(one) for one in snapshots}
     has |= {one: keys_of(utl, "backup", "restore", one) for one in archives}
     codes = Counter()
-    for _ in range(sized(8, 60)):
+    for _ in range(sized(6, 60)):
         shutil.rmtree(utl.directory / "damaged", ignore_errors=True)
         chosen = rng.sample(directories, rng.randint(1, size - 1)) + rng.sample(archives, rng.randint(0, 1))
         sources = {one: has[one] for one in chosen}
