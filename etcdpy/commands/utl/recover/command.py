@@ -94,6 +94,9 @@ class _Recovery:
     def choose(self) -> Source:
         """Report the choice and return it. Raises CommandError if there is none."""
         decision, verified = self._decide(), set()
+        for name, source in self._sources.items():
+            if name != decision.chosen and isinstance(source, SnapshotSource):
+                source.close()  # damage in other sources never makes a snapshot the choice
         # Damage matters only in the chosen source, and the search for it reads all keys.
         while decision.chosen is not None and decision.chosen not in verified:
             self._verify(decision.chosen)

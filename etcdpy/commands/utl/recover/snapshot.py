@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,8 +18,6 @@ from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from contextlib import ExitStack
-
     from etcdpy.commands.commandline.parser import Options
 
 
@@ -28,8 +27,9 @@ class SnapshotSource(Source):
     def __init__(self, name: str, options: Options, scratch_dir: Path | None, stack: ExitStack) -> None:
         needs_digest = not options.is_set("skip-hash-check")
         opened = open_backup(Path(name), needs_digest=needs_digest, directory=scratch_dir)
+        self._file = stack.enter_context(ExitStack())
         try:
-            self._contents = stack.enter_context(opened)
+            self._contents = self._file.enter_context(opened)
         except CommandError as error:
             raise CommandError(str(error) if name in str(error) else f"{name}: {error}") from error
         with Progress(f"Reading {name}", in_bytes=False):
@@ -40,6 +40,10 @@ class SnapshotSource(Source):
         self.facts = Facts(
             name, Kind.SNAPSHOT, max(self._last_record, compacted, 1), is_verified=needs_digest
         )
+
+    def close(self) -> None:
+        """Free the memory map and any unpacked copy. The facts remain."""
+        self._file.close()
 
     def build(self, target: Target) -> int:
         revision = target.new_revision(self.facts.revision_max)
