@@ -9,10 +9,12 @@ from __future__ import annotations
 import functools
 import re
 from pathlib import Path
-
-import pytest
+from typing import TYPE_CHECKING
 
 from tests.support.groups import TESTS
+
+if TYPE_CHECKING:
+    import pytest
 
 
 class Listed:
