@@ -20,17 +20,18 @@ from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
 from etcdpy.state.mvcc.key_index import (
+    TOMBSTONE_BYTES,
     KeyMeta,
     checked_meta,
     decode_meta,
     encode_without_value,
-    live_entry_before,
+    entry_before,
 )
 from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
 from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
-from etcdpy.storage.backend import READ_ERRORS
+from etcdpy.storage.backend import READ_ERRORS, Bucket
 from etcdpy.storage.backend.fetching import Lookups, Queue
 from etcdpy.storage.backend.lookups import fetch_records
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
@@ -48,6 +49,7 @@ _CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 # So few records are read directly, because a fetch may have to wait for those of other clients.
 _DIRECT_RECORDS_MAX: Final = 4
 _VALUE: Final[int] = RangeRequest.VALUE
+_INDEX: Final = Bucket.INDEX
 # Numbers that come from the index alone are checked for this many keys. Reading the records of more would
 # make a list of keys as slow as one with values.
 _CHECKED_KEYS_MAX: Final = 16
@@ -301,9 +303,13 @@ class RangeReader:
 
     def _select_key(self, count_only: bool) -> None:
         """Fast path for a single-key request, which needs no scan, sort or filter."""
-        entry = live_entry_before(self._store.backend, self._start, self._before)
+        store = self._store
+        entry = store.backend.get(_INDEX, self._start)
+        # Only a damaged entry is later than the newest state. It has no link, so its key would seem absent.
+        if entry is not None and entry >= self._before and self._before != store.next_revision:
+            entry = entry_before(store.backend, entry, self._before)
         self._is_selected = self._is_counted = True
-        if entry is not None:
+        if entry is not None and len(entry) != TOMBSTONE_BYTES:
             self.count = 1
             if not count_only:
                 self._keys, self._entries, self._selected = [self._start], [entry], 1

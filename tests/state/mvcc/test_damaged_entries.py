@@ -104,6 +104,7 @@ def test_no_number_of_a_damaged_entry_is_used(disk: "Disk") -> None:
         for read in (
             store.current,
             store.begin().current,
+            lambda key: store.range(key, keys_only=True),
             lambda key: store.range(key, b"z", keys_only=True),
             lambda key: store.open_range(RangeRequest(key=key, range_end=b"z", keys_only=True)).read_metas(),
         ):
