@@ -49,7 +49,7 @@ _CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 # So few records are read directly, because a fetch may have to wait for those of other clients.
 _DIRECT_RECORDS_MAX: Final = 4
 _VALUE: Final[int] = RangeRequest.VALUE
-_INDEX: Final = Bucket.INDEX
+_INDEX: Final = Bucket.INDEX.value
 # Numbers that come from the index alone are checked for this many keys. Reading the records of more would
 # make a list of keys as slow as one with values.
 _CHECKED_KEYS_MAX: Final = 16
