@@ -58,7 +58,9 @@ class Runner:
                 break
             # A failure counts if the test passes without the mutant. Once is enough, unless time matters.
             is_certain = code == 0 and failed in self.reliable and not self.area.has_servers
-            if is_certain or self._first_failure([failed], None)[0] is None:
+            # It must also fail alone, because the tests before it may have left something behind.
+            fails_alone = failed is tests[0] or self._first_failure([failed], mutant)[0] is not None
+            if fails_alone and (is_certain or self._first_failure([failed], None)[0] is None):
                 self.reliable.add(failed)
                 self.kills.update([(mutant.function, failed), (mutant.function.path, failed)])
                 return "timeout" if code in TIMEOUTS else "crashed" if code else "killed", failed.nodeid
