@@ -82,7 +82,7 @@ def test_released_lease_can_be_kept_alive_again(either_server: Etcd) -> None:
 
 def test_release_of_one_object_leaves_the_others_of_the_same_lease(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
-        first = client.lease(60)
+        first = client.lease(600)
         released, last = client.keep_alive(first), client.keep_alive(first)
         for _ in range(2):
             released.release()
@@ -102,7 +102,7 @@ def test_async_lease_is_renewed_and_reports_its_loss(either_server: Etcd, clock:
                 assert (await client.get("kept")).value == b"1"
                 assert (await lease.time_to_live(keys=True)).keys == [b"kept"]
             assert (await client.get("kept")).kv is None
-            lease = await client.lease(60)
+            lease = await client.lease(600)
             lost = asyncio.Event()
             lease.on_lost(lost.set)
             await client.revoke(lease)

@@ -33,6 +33,12 @@ if TYPE_CHECKING:
 TIMEOUT_S = 30.0
 
 
+@pytest.fixture(autouse=True)
+def no_rechecks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A waiter that misses its event must not be saved by the periodic check."""
+    monkeypatch.setattr("etcdpy.client.recipes.waiting_line.RECHECK_S", 3600)
+
+
 @pytest.fixture
 def sync_client(either_server: Etcd) -> Iterator[Client]:
     with Client(either_server.endpoint) as client:
@@ -104,7 +110,7 @@ def test_next_waiter_gets_the_lock_when_the_holder_loses_its_lease(sync_client: 
 
 
 def test_waiting_for_a_lock_fails_when_the_lease_is_lost(sync_client: Client) -> None:
-    with sync_client.lock("waiting"), sync_client.lease(60) as lease:
+    with sync_client.lock("waiting"), sync_client.lease(600) as lease:
         waiter = sync_client.lock("waiting", lease=lease)
         caught: list[BaseException] = []
 
@@ -132,7 +138,7 @@ def test_lock_excludes_locks_of_the_lock_service(sync_client: Client) -> None:
     assert lock.acquire(timeout=TIMEOUT_S)
     with pytest.raises(DeadlineExceeded):
         sync_client.call(
-            rpcs.LOCK, rpcs.LOCK.request(name=b"shared", lease=sync_client.grant(5)), timeout=0.2
+            rpcs.LOCK, rpcs.LOCK.request(name=b"shared", lease=sync_client.grant(600)), timeout=0.2
         )
     lock.release()
 

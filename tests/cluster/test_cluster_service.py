@@ -20,10 +20,14 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
+# No stall causes an election. A killed leader is replaced sooner, because its port is closed.
+ELECTION_S = 5
+
 
 @pytest.fixture(scope="module")
 def cluster(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
-    with MixedCluster(tmp_path_factory.mktemp("cluster"), [candidate] * 3) as started:
+    flags = [f"--election-timeout={ELECTION_S * 1000}"]
+    with MixedCluster(tmp_path_factory.mktemp("cluster"), [candidate] * 3, flags) as started:
         yield started
 
 
@@ -86,8 +90,8 @@ def test_leadership_moves_to_each_member_and_leases_survive(cluster: MixedCluste
             cluster.move_leader(target)
         with Client(target.endpoint) as client:
             left = client.ask(pb.LeaseTimeToLiveRequest(ID=lease.ID), pb.LeaseTimeToLiveResponse)
-            # A new leader renews every lease, plus an election timeout.
-            assert 59 - (time.monotonic() - began) <= left.TTL <= 61
+            # A new leader renews every lease, plus up to two election timeouts.
+            assert 59 - (time.monotonic() - began) <= left.TTL < 60 + 2 * ELECTION_S
 
 
 def test_members_have_equal_data(cluster: MixedCluster) -> None:

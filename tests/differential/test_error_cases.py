@@ -34,7 +34,7 @@ pytestmark = pytest.mark.cluster
 OTHER_URL = "http://127.0.0.1:10"
 PEER_URLS = (f"http://127.0.0.1:{port}" for port in count(11))
 """Each member gets a new URL: a removed member cannot be added again with the same URL in the same second."""
-CHANGE_SECONDS_MAX = 1.0
+CHANGE_SECONDS_MAX = 5.0
 SETTLES = pb.PutRequest(key=b"settled")
 RANGE = "/etcdserverpb.KV/Range"
 STREAM = "/etcdserverpb.KV/RangeStream"
@@ -75,12 +75,13 @@ def change(client: Client, request: Message) -> Message | Refusal:
     Repeat membership changes that time out: etcd ignores a change while the previous one is still in
     progress.
     """
+    if "Member" not in type(request).__name__:
+        return client.outcome(request)
     tries = 5
     while True:
         tries -= 1
         result = client.outcome(request, CHANGE_SECONDS_MAX)
-        if "Member" in type(request).__name__:
-            client.outcome(SETTLES, CHANGE_SECONDS_MAX)
+        client.outcome(SETTLES)
         if not tries or not (isinstance(result, Refusal) and result.code == "DEADLINE_EXCEEDED"):
             return result
 

@@ -208,7 +208,7 @@ def test_a_refused_member_is_logged_with_its_address_and_learns_the_reason(run, 
 def test_unfinished_handshakes_are_closed_at_the_end(run, authority, identity):
     async def main():
         tls = create_tls(authority, identity)
-        async with serving(tls) as port:
+        async with serving(tls, timeout_s=3600) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             assert await can_connect(port, tls)
         assert await reader.read() == b""

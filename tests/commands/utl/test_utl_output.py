@@ -250,12 +250,13 @@ def test_help_lists_all_commands(utl: Utl) -> None:
         "import",
         "link",
         "migrate",
+        "recover",
         "salvage",
         "snapshot",
         "verify",
         "version",
     ]
-    assert listed[1:14] == commands
+    assert listed[1 : 1 + len(commands)] == commands
 
 
 @pytest.mark.parametrize("value", ["-1", "x", str(2**64)])

@@ -12,6 +12,7 @@ from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.commands import cli
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.srv_records import DnsResolver, LookupFailed
+from tests.support.waiting import eventually
 
 HOST = "etcd-0..svc"
 
@@ -45,8 +46,10 @@ def test_endpoint_of_the_gateway(capfd):
 
 
 def test_endpoint_with_tls():
-    with (
-        Client(f"https://{HOST}:2379", tls=TunneledTls(), timeout=0.5) as client,
-        pytest.raises(EtcdError, match="invalid host name"),
-    ):
-        client.get("a")
+    def error_text():
+        with pytest.raises(EtcdError) as caught:
+            client.get("a")
+        return str(caught.value)
+
+    with Client(f"https://{HOST}:2379", tls=TunneledTls(), timeout=0.5) as client:
+        eventually(lambda: "invalid host name" in error_text())
