@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from etcdpy.foundation.advice import RECOVER, REPLACE
 from etcdpy.server.agreement import MANUAL
-from etcdpy.storage.wal.errors import RECOVER, REPLACE
 
 
 @dataclass(frozen=True, slots=True)

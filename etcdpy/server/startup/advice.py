@@ -9,8 +9,8 @@ import os
 from shlex import quote
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.advice import ADD_ARCHIVE, REPLACE
 from etcdpy.foundation.redaction import hide_in_setting
-from etcdpy.storage.wal.errors import ADD_ARCHIVE, REPLACE
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -4,19 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.advice import RECOVER, REPLACE
 from etcdpy.foundation.fsync import NO_ROOM
 from etcdpy.foundation.read_errors import is_unreadable
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-# The parts of every error's advice about data that cannot be used.
-REPLACE = (
-    "move this member's data away, and start it with --join and the other members' client URLs (or remove "
-    "it, and add it again)"
-)
-ADD_ARCHIVE = "If there is a --backup-url, add it as a second source: the archive may have every write"
-RECOVER = f"run `etcdpyutl recover DATA-DIR --data-dir=NEW`, which salvages what is intact. {ADD_ARCHIVE}"
 # The log does not know the size of the cluster. A restored member would not fit the others' history.
 WAY_OUT = f"If the cluster has other members, {REPLACE}. If it is the only member, {RECOVER}."
 _START_OVER = f"Nothing was changed. {WAY_OUT}"

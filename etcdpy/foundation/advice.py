@@ -1,0 +1,12 @@
+"""The parts of every error's advice about data that cannot be used. Doctor imports them on Windows too."""
+
+from typing import Final
+
+REPLACE: Final = (
+    "move this member's data away, and start it with --join and the other members' client URLs (or remove "
+    "it, and add it again)"
+)
+ADD_ARCHIVE: Final = "If there is a --backup-url, add it as a second source: the archive may have every write"
+RECOVER: Final = (
+    f"run `etcdpyutl recover DATA-DIR --data-dir=NEW`, which salvages what is intact. {ADD_ARCHIVE}"
+)
