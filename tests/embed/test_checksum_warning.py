@@ -23,4 +23,4 @@ def test_a_member_warns_about_slow_checksums(tmp_path, monkeypatch, implementati
         await server.stop()
 
     asyncio.run(start())
-    assert str(lines).count(SLOW_CHECKSUMS) == warnings
+    assert b"".join(lines).decode().count(SLOW_CHECKSUMS) == warnings

@@ -1,4 +1,4 @@
-"""A pytest plugin for `--without=FILE`, which leaves out the tests that a list names.
+"""A pytest plugin with which `.ci/run` leaves tests out: `--without=FILE` and `--after-readme`.
 
 A line of a list is a directory, a file, a function or a case below `tests/`, written as in pytest's ids. `*`
 stands for any text. A line that begins with `!` names an exception.
@@ -11,10 +11,13 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.support.groups import TESTS
+from tests.support.groups import TESTS, is_in_quick_run
 
 if TYPE_CHECKING:
     import pytest
+
+# README's command runs on the pure build. Compiled members must also open old data and survive a kill.
+REPEATED = ("cluster", "crash", "releases")
 
 
 class Listed:
@@ -45,6 +48,7 @@ def read_list(path: str) -> Listed:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--without", action="append", default=[], help="a file that lists tests to leave out")
+    parser.addoption("--after-readme", action="store_true", help="leave out what README's command has run")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -57,7 +61,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    for listed in map(read_list, config.getoption("without")):
-        named = {item for item in items if listed.has(item.nodeid.removeprefix("tests/"))}
+    lists = [read_list(path) for path in config.getoption("without")]
+    named = {item for item in items if any(one.has(item.nodeid.removeprefix("tests/")) for one in lists)}
+    if config.getoption("after_readme"):
+        files = {item.path for item in items}
+        done = {path for path in files if is_in_quick_run(path) and path.parent.name not in REPEATED}
+        named |= {item for item in items if item.path in done and not item.get_closest_marker("external")}
+    if named:
         items[:] = [item for item in items if item not in named]
         config.hook.pytest_deselected(items=list(named))
