@@ -7,6 +7,7 @@
     metrics         histograms and the Prometheus text format
     durations       Go's syntax for durations
     text_input      encodings, quotes and lists in user input
+    advice          what errors say about data that cannot be used
     escaping        makes untrusted text safe to print
     redaction       removes passwords from URLs and messages
     addresses       the host in a client's address
