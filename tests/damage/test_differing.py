@@ -100,6 +100,7 @@ def test_a_wrong_record_with_a_right_checksum_waits_for_a_person(
 
 @pytest.mark.slow
 @pytest.mark.external
+@pytest.mark.timeout(900)  # fifteen restarts
 def test_rolling_changes_from_and_to_0_4_0_raise_no_alarm(tmp_path: Path) -> None:
     earlier = extracted("8dcd93b7", tmp_path / "source")
     flags = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--scrub-period=2s")
