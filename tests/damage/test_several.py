@@ -151,7 +151,7 @@ def test_single_member_keeps_a_file_that_it_cannot_open(tmp_path: Path, fault: s
         cluster.launch(member)
         eventually(lambda: not member.is_running)
         assert member.process.poll() > 0
-        assert "restore" in member.log_tail(3).lower()
+        assert "etcdpyutl recover" in member.log_tail(3).lower()
         assert path.read_bytes() == damaged
         assert names <= set(path.parent.glob("*.snap"))
 
