@@ -168,7 +168,7 @@ class Plan:
     def values(
         self, state: KeyState, action: WriteKind
     ) -> Iterator[tuple[bytes, bytes | None, bytes | None]]:
-        """Yield each such key with its replaced value and its target value. None stands for absence."""
+        """Yield (key, replaced value, target value) for this state and action. A missing key has None."""
         query = """SELECT key, replaced, value FROM changes JOIN old_values USING (id)
             WHERE state = ? AND action = ? ORDER BY id"""
         for key, replaced, value in self._database.execute(query, (state, action)):
