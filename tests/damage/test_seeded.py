@@ -275,6 +275,14 @@ def xfail_if_misnumbered(
 def check_harmless(image: Image, changed_rows: dict[tuple[str, bytes], object]) -> None:
     """Check that a file that was not replaced has none of the changed rows. It is sound, or has no image."""
     left = [
-        (name, key) for (name, key), value in changed_rows.items() if image.tables[name].get(key) == value
+        (name, key)
+        for (name, key), value in changed_rows.items()
+        if image.tables[name].get(key) == value and not (value is None and is_archived_mark(image, key))
     ]
     assert not left, f"a pass has not found the damage to {left!r:.600}"
+
+
+def is_archived_mark(image: Image, key: bytes) -> bool:
+    """Return whether this is the backup's note of an archived entry, which a healthy member deletes too."""
+    kind, _, index = key.partition(b"/")
+    return kind == b"backup_mark" and index <= image.tables["identity"].get(b"backup_place", b"")[-8:]
