@@ -142,7 +142,7 @@ class IndexScan:
             if newest >= before:
                 if done and self.rows >= rows_max:
                     break
-                entry, links = follow_links(self._backend, newest, before)
+                entry, links = follow_links(self._backend, newest, before, checks_end=True)
                 self.rows = max(self.rows + links, rows_max if budget.spend(links) else 0)
             if entry is not None and len(entry) != TOMBSTONE_BYTES:
                 entries.append(entry)

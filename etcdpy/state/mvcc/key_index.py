@@ -274,7 +274,7 @@ def live_entry_before(backend: Backend, key: bytes, bound: bytes) -> bytes | Non
     """Return a key's index entry just before the encoded revision `bound`, or None if it was not live."""
     entry = backend.get(_INDEX, key)
     if entry is not None and entry >= bound:
-        entry = follow_links(backend, entry, bound)[0]
+        entry = follow_links(backend, entry, bound, checks_end=True)[0]
     return None if entry is None or len(entry) == TOMBSTONE_BYTES else entry
 
 
@@ -283,14 +283,23 @@ def entry_before(rows: Rows, newest: bytes, bound: bytes) -> bytes | None:
     return newest if newest < bound else follow_links(rows, newest, bound)[0]
 
 
-def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None, int]:
-    """Like `entry_before`, but also return the number of links that were read."""
+def follow_links(
+    rows: Rows, newest: bytes, bound: bytes, checks_end: bool = False
+) -> tuple[bytes | None, int]:
+    """Like `entry_before`, but also return the number of links that were read.
+
+    Args:
+        checks_end: raise BackendCorrupt instead of returning None if the links end at a damaged entry.
+            No record from `bound` on may have been removed by a compaction.
+    """
     entry, links = newest, 0
     while entry >= bound:
         revision = entry[:REVISION_BYTES]
         row = rows.get(_LINKS, revision)
         links += 1
         if row is None:
+            if checks_end and is_entry(entry) and not _may_be_first(rows, entry):
+                raise BackendCorrupt(BAD_ENTRY)
             return None, links
         entry = row
         if len(row) in _WITH_JUMP:
@@ -299,6 +308,16 @@ def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None,
         if entry >= revision:  # otherwise the loop might never end
             raise BackendCorrupt(f"the link at revision {main_of(revision)} does not lead to an earlier one")
     return entry, links
+
+
+def _may_be_first(rows: Rows, entry: bytes) -> bool:
+    """Whether an entry can do without a link: it creates its key, or an import had no earlier record."""
+    is_live = len(entry) != TOMBSTONE_BYTES
+    if is_live and read_u64(entry, REVISION_BYTES) == main_of(entry):
+        return True
+    record = entry[:REVISION_BYTES] if is_live else entry
+    data = rows.get(_KEY, record)
+    return data is not None and describes(entry, record, data)
 
 
 # Keys by lease.

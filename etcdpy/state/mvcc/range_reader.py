@@ -25,7 +25,7 @@ from etcdpy.state.mvcc.key_index import (
     checked_meta,
     decode_meta,
     encode_without_value,
-    entry_before,
+    follow_links,
 )
 from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
@@ -307,7 +307,7 @@ class RangeReader:
         entry = store.backend.get(_INDEX, self._start)
         # Only a damaged entry is later than the newest state. It has no link, so its key would seem absent.
         if entry is not None and entry >= self._before and self._before != store.next_revision:
-            entry = entry_before(store.backend, entry, self._before)
+            entry = follow_links(store.backend, entry, self._before, checks_end=True)[0]
         self._is_selected = self._is_counted = True
         if entry is not None and len(entry) != TOMBSTONE_BYTES:
             self.count = 1

@@ -112,6 +112,39 @@ def test_no_number_of_a_damaged_entry_is_used(disk: "Disk") -> None:
                 read(b"a")
 
 
+@pytest.mark.parametrize("versions", [1, 2])
+@pytest.mark.parametrize("raised_by", [1, 1 << 40])
+@pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
+def test_a_raised_revision_hides_no_key_from_a_read_of_the_past(disk, bucket, raised_by, versions):
+    store = disk.store
+    for _ in range(versions):
+        disk.put(b"a")
+    past, row = store.revision, b"a"
+    disk.put(b"b")
+    if bucket == Bucket.LINKS:
+        disk.put(b"a")
+        row = encode_revision(store.revision)
+    assert store.range(b"a", b"z", revision=past).count == 1
+    raised = encode_revision(past + raised_by)
+    disk.backend.put(bucket, row, raised + disk.backend.get(bucket, row)[len(raised) :])
+    for read in (
+        lambda: store.get_at(b"a", past),
+        lambda: store.range(b"a", revision=past),
+        lambda: store.range(b"a", b"z", revision=past),
+    ):
+        with pytest.raises(BackendCorrupt):
+            read()
+
+
+@pytest.mark.parametrize("change", ["put", "delete"])
+def test_a_true_entry_needs_no_link(disk, change):
+    """An imported file may lack the earlier records of a key."""
+    disk.put(b"a")
+    getattr(disk, change)(b"a")
+    disk.backend.delete(Bucket.LINKS, encode_revision(3))
+    assert disk.store.get_at(b"a", 1) is None
+
+
 def test_an_entry_is_believed_if_its_record_is_damaged(disk: "Disk") -> None:
     disk.put(b"victim")
     change_file(disk, b"\n\x06victim", b"\n\x06victor")
