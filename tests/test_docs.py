@@ -13,7 +13,9 @@ FOLDERS = ("", "docs/", "docs/*/", "deploy/", "deploy/*/", "benchmarks/", "tests
 PAGES = sorted(path.relative_to(ROOT) for folder in FOLDERS for path in ROOT.glob(f"{folder}*.md"))
 PATH = re.compile(r"`((?:tests|benchmarks|examples|etcdpy|docs|protos)/[\w./*-]+)")
 FUNCTION_LINK = re.compile(r"\[`([\w.]+)`\]\(((?:\.\./)*etcdpy/[\w/]+\.py)\)")
-PAGE_LINK = re.compile(r"\]\(([\w./-]+\.md)(?:#([\w-]+))?\)")
+PAGE_LINK = re.compile(r"\]\(([\w./-]+\.md|(?=#))(?:#([\w-]+))?\)")
+# Marks a page that exists only because earlier releases link to it.
+MOVED = "This page has moved"
 
 
 def matches(pattern: re.Pattern[str]) -> list[tuple[Path, Any]]:
@@ -34,14 +36,20 @@ def test_linked_functions_exist() -> None:
 
 def test_linked_pages_exist() -> None:
     for page, (target, anchor) in matches(PAGE_LINK):
-        path = ROOT / page.parent / target
+        path = ROOT / page.parent / (target or page.name)
         assert path.exists(), f"{page}: {target}"
         assert not anchor or anchor in anchors(path.read_text()), f"{page}: {target}#{anchor}"
 
 
 def test_index_lists_every_page() -> None:
     linked = {f"docs/{target}" for target, _ in PAGE_LINK.findall((ROOT / "docs" / "README.md").read_text())}
-    assert {page.as_posix() for page in PAGES if page.parts[0] == "docs"} - linked == {"docs/README.md"}
+    unlisted = {page.as_posix() for page in PAGES if page.parts[0] == "docs"} - linked
+    assert {page for page in unlisted if MOVED not in (ROOT / page).read_text()} == {"docs/README.md"}
+
+
+def test_links_skip_the_moved_pages() -> None:
+    targets = {ROOT / page.parent / target for page, (target, _) in matches(PAGE_LINK) if target}
+    assert [target for target in targets if MOVED in target.read_text()] == []
 
 
 @cache

@@ -27,10 +27,11 @@ class Stage(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """The stage of a feature, and whether it is enabled by default."""
+    """The stage of a feature, whether it is enabled by default, and the reason if it has no effect."""
 
     stage: Stage
     default: bool
+    no_effect: str = ""
 
 
 GATES: Mapping[str, Gate] = {
@@ -42,7 +43,7 @@ GATES: Mapping[str, Gate] = {
     "PriorityRequest": Gate(Stage.ALPHA, False),
     "SetMemberLocalAddr": Gate(Stage.ALPHA, False),
     "StopGRPCServiceOnDefrag": Gate(Stage.ALPHA, False),
-    "TxnModeWriteWithSharedBuffer": Gate(Stage.BETA, True),
+    "TxnModeWriteWithSharedBuffer": Gate(Stage.BETA, True, no_effect="etcdpy does not use bbolt"),
 }
 STAGES: Mapping[str, Stage] = {"AllAlpha": Stage.ALPHA, "AllBeta": Stage.BETA}
 

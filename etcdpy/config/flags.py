@@ -72,12 +72,14 @@ def flag(
     *,
     file_key: str | None = "",
     is_secret: bool = False,
+    no_effect: str = "",
 ) -> T:
     """Declare a setting.
 
     Args:
         file_key: the config file key. "" means the flag name; None excludes the flag from config files.
         is_secret: whether the value must not be shown.
+        no_effect: why the flag never has an effect, if it is accepted only for compatibility.
     """
     declared: Any = field(
         default=default,
@@ -87,6 +89,7 @@ def flag(
             "description": description,
             "file_key": file_key,
             "is_secret": is_secret,
+            "no_effect": no_effect,
         },
     )
     # Give the field the value's type, so that type checkers accept it as the attribute's default.
@@ -145,7 +148,7 @@ class MemberFlags:
         BOOL, False, "Discard the oldest history when the backend nears its quota, before writes are refused."
     )
     backend_bbolt_freelist_type: str = flag(
-        STRING, "map", "Accepted for compatibility; the backend of etcdpy has no bbolt freelist."
+        STRING, "map", "Type of the bbolt freelist.", no_effect="etcdpy does not use bbolt"
     )
     backend_batch_interval_s: float = flag(
         DURATION,
@@ -179,7 +182,11 @@ class MemberFlags:
         BOOL, False, "Set SO_REUSEPORT on listeners.", file_key="socket-options/reuse-port"
     )
     socket_reuse_address: bool = flag(
-        BOOL, False, "Set SO_REUSEADDR on listeners.", file_key="socket-options/reuse-address"
+        BOOL,
+        False,
+        "Set SO_REUSEADDR on listeners.",
+        file_key="socket-options/reuse-address",
+        no_effect="listeners always have SO_REUSEADDR",
     )
     raft_read_timeout_s: float = flag(
         DURATION, 5.0, "Read timeout of connections between members (at least 5s).", file_key=None
@@ -246,10 +253,16 @@ class ClusteringFlags:
     discovery_fallback: str = flag(
         choice("exit", "proxy"),
         "exit",
-        "Behavior when v2 discovery fails. Only 'exit' is supported.",
+        "Behavior when v2 discovery fails.",
+        no_effect="v2 discovery is not supported, and 'proxy' is refused",
         file_key=None,
     )
-    discovery_proxy: str = flag(STRING, "", "HTTP proxy for requests to the v2 discovery service.")
+    discovery_proxy: str = flag(
+        STRING,
+        "",
+        "HTTP proxy for requests to the v2 discovery service.",
+        no_effect="v2 discovery is not supported",
+    )
     discovery_endpoints: tuple[str, ...] = flag(
         STRING_SET, (), "Endpoints of the v3 discovery service.", file_key=DISCOVERY + "endpoints"
     )
@@ -322,7 +335,8 @@ class ClusteringFlags:
     v2_deprecation: str = flag(
         choice(V2_DEPRECATION_DEFAULT, "write-only-skip-check", "write-only-drop-data", "gone"),
         V2_DEPRECATION_DEFAULT,
-        "Phase of the v2 store deprecation. The default value is enforced, ignoring user input.",
+        "Phase of the v2 store deprecation.",
+        no_effect="the default always applies, as in etcd",
     )
 
 
@@ -633,6 +647,12 @@ class Flag:
     section: str
     file_key: str | None
     is_secret: bool
+    no_effect: str
+
+    @property
+    def help(self) -> str:
+        """The description, with a note if the flag has no effect."""
+        return f"{self.description} No effect: {self.no_effect}." if self.no_effect else self.description
 
     @property
     def variable(self) -> str:

@@ -7,6 +7,7 @@ import sys
 from itertools import groupby
 
 from etcdpy.config import removed_flags
+from etcdpy.config.feature_gates import GATES
 from etcdpy.config.flags import FLAGS
 from etcdpy.foundation.compilation import is_compiled
 from etcdpy.proto.version import ETCD_VERSION, __version__
@@ -42,7 +43,7 @@ def help_text() -> str:
     for section, flags in groupby(FLAGS.values(), key=lambda flag: flag.section):
         lines = [f"{section}:"]
         for flag in flags:
-            lines += [f"  --{flag.name} '{flag.value_type.format(flag.default)}'", f"    {flag.description}"]
+            lines += [f"  --{flag.name} '{flag.value_type.format(flag.default)}'", f"    {flag.help}"]
         parts.append("\n".join(lines))
     parts.append("\n".join(["Deprecated flags:", *_deprecated_flags()]))
     return "\n\n".join(parts)
@@ -50,8 +51,13 @@ def help_text() -> str:
 
 def _deprecated_flags() -> list[str]:
     renamed = {removed_flags.PREFIX + name: f"--{name}" for name in removed_flags.RENAMED}
-    gated = {old: f"--feature-gates={gate}=true" for old, gate in removed_flags.GATED.items()}
+    gated = {old: _gate_setting(gate) for old, gate in removed_flags.GATED.items()}
     return [f"  --{old}\n    Use {new}." for old, new in sorted({**renamed, **gated}.items())]
+
+
+def _gate_setting(gate: str) -> str:
+    reason = GATES[gate].no_effect
+    return f"--feature-gates={gate}=true" + (f". No effect: {reason}" if reason else "")
 
 
 def build_info() -> dict[str, str]:

@@ -59,7 +59,7 @@ def _server():
 def _server_flag(flag):
     default = flag.value_type.format(flag.default)
     key = {flag.name: "", None: " Not in a config file."}.get(flag.file_key, f" Key: `{flag.file_key}`.")
-    return f"`--{flag.name}`", f"`{default}`" if default else "", flag.description.replace("*", r"\*") + key
+    return f"`--{flag.name}`", f"`{default}`" if default else "", flag.help.replace("*", r"\*") + key
 
 
 def _program(root):

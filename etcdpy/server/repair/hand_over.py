@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
 # The bounds of the time for which a stalled leader waits, if it has a reason to doubt that a hand-over helps.
+# The wait doubles with each recent hand-over, so that equally slow disks do not pass the leadership around.
 WAIT_S_MIN: Final = 15.0
 WAIT_S_MAX: Final = 120.0
 # If this many other voters have stalled lately, the disks of the rest are assumed to be slow too.

@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from etcdpy.config import feature_gates
 from etcdpy.config.flags import FLAGS
+from etcdpy.config.help import help_text
 from etcdpy.config.removed_flags import GATED, IGNORED, RENAMED
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import VersionRequested, all_names, load, variable_of
@@ -173,13 +175,6 @@ GATES = (
     *("initial-corrupt-check", "compact-hash-check-enabled", "enable-lease-checkpoint"),
     *("enable-lease-checkpoint-persist", "txn-mode-write-with-shared-buffer", "stop-grpc-service-on-defrag"),
 )
-INEFFECTIVE = {
-    "backend-bbolt-freelist-type": "the backend is LMDB, which has only one type of freelist",
-    "discovery-fallback": "the only other value is refused",
-    "discovery-proxy": "v2 discovery is not supported",
-    "socket-reuse-address": "asyncio sets it on every listener, as Go does",
-    "v2-deprecation": "etcd ignores the given value, too",
-}
 READ_BY_CONFIG = {
     "auth-token": "config/settings.py",
     "auth-token-ttl": "config/settings.py",
@@ -216,10 +211,25 @@ def test_flag_is_accepted_from_command_line_and_environment(name: str, tmp_path:
 
 @pytest.mark.parametrize("name", VALUES)
 def test_flag_is_used_or_known_to_be_ineffective(name: str) -> None:
-    if name in INEFFECTIVE:
+    if FLAGS[name].no_effect:
         assert not readers_of(name)
     else:
         assert readers_of(name) or (PACKAGE / READ_BY_CONFIG[name]).read_text().count(FLAGS[name].attribute)
+
+
+def test_gate_is_used_or_known_to_be_ineffective() -> None:
+    for name, gate in feature_gates.GATES.items():
+        assert any(f'features["{name}"]' in text for text in SOURCES.values()) != bool(gate.no_effect), name
+
+
+def test_help_and_manual_mark_the_flags_without_effect() -> None:
+    reasons = {name: flag.no_effect for name, flag in FLAGS.items()}
+    reasons |= {f"feature-gates={name}": gate.no_effect for name, gate in feature_gates.GATES.items()}
+    expected = {name: reason for name, reason in reasons.items() if reason}
+    page = (Path(ROOT) / "docs/compatibility.md").read_text()
+    section = page.partition("## Flags without effect")[2].partition("\n## ")[0]
+    assert dict(re.findall(r"\| `--(.+)` \| (.+) \|", section)) == expected
+    assert dict(re.findall(r"--(\S+)(?: '.*'\n.*|=true\.) No effect: (.+)\.", help_text())) == expected
 
 
 PACKAGE = Path(ROOT) / "etcdpy"

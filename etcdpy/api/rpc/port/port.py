@@ -43,6 +43,7 @@ IDLE_SEARCH_PAUSE_S: Final = 0.02
 # Counting after each read would slow every request. So one connection for each of these parts of the budget
 # may wait for the next tick. Its own limits keep it far smaller.
 BUDGET_PER_UNCOUNTED: Final = 64 << 20
+# A connection may always hold this much in requests, so that a flood by others cannot lock it out.
 REQUEST_BYTES_MIN: Final = 128 * 1024
 # Under memory pressure, a connection with less unread data than this stays open: closing it frees too little.
 CLOSED_BYTES_MIN: Final = 256 * 1024
