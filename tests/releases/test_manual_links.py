@@ -24,7 +24,7 @@ def leads_somewhere(link: str) -> bool:
     sections = re.findall(r"(?m)^(#+ .+)\n((?:(?!#+ ).*\n)*)", page.read_text() if page.exists() else "")
     if not anchor:
         return any(text.strip() for _, text in sections)
-    return any(anchor in anchors(heading) and text.strip() for heading, text in sections)
+    return any(anchor in anchors(f"{heading}\n{text}") and text.strip() for heading, text in sections)
 
 
 def test_links_are_recorded() -> None:
