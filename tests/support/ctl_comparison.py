@@ -59,13 +59,13 @@ GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 # The lines in the lists of commands and flags that etcdctl does not have.
 ADDED_COMMAND = re.compile(
     r"^  (doctor +Diagnoses|usage +Shows what|rollback +Undoes changes|backup +Manages the"
-    r"| +--proxy-from-env\S*\s+connect|edit +Changes the value"
+    r"| +--proxy-from-env\S*\s+connect|edit +Changes the value|kube +Finds deleted"
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,
 )
 # `ls` is similar to most short words, so it is suggested for them. It may be the only suggestion.
-# `edit` is suggested for its abbreviations.
-SUGGESTED_LS = re.compile(r"\nDid you mean this\?\n\tls\n\n|^\t(?:ls|edit)\n", re.MULTILINE)
+# `edit` and `kube` are suggested for their abbreviations.
+SUGGESTED_LS = re.compile(r"\nDid you mean this\?\n\tls\n\n|^\t(?:ls|edit|kube)\n", re.MULTILINE)
 # The parts of a help page that etcdpyctl words differently.
 PROSE = re.compile(r"\A(?:.*\n)*?(?=Usage:)|(?<=\nExamples:\n)(?:.+\n|\n(?= ))*")
 

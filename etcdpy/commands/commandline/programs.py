@@ -11,7 +11,10 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 OWN_COMMANDS: Final = {
-    "etcdpyctl": ("apply", "backup now", "doctor", "dump", "edit", "history", "ls", "rollback", "usage"),
+    "etcdpyctl": (
+        *("apply", "backup now", "doctor", "dump", "edit", "history"),
+        *("kube deleted", "kube undelete", "ls", "rollback", "usage"),
+    ),
     "etcdpyutl": (
         *("backup export", "backup list", "backup restore", "backup verify"),
         *("export", "import", "link", "recover", "salvage", "verify"),

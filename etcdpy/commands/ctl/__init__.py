@@ -16,5 +16,6 @@ backup, rollback/       etcdpy's `backup now` and `rollback`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
 changes/                previews and writes the changes of `rollback` and `apply`
 history/, edit/         etcdpy's `history` and `edit`
+kube/                   etcdpy's `kube deleted` and `kube undelete`
 deprecated              commands that have moved to `etcdpyutl`
 """

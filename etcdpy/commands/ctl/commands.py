@@ -295,6 +295,33 @@ ROLLBACK: Final = _command(
     title=KEYS,
     is_addition=True,
 )
+KUBE: Final = Command(
+    "kube",
+    "Finds deleted Kubernetes objects and brings them back",
+    commands=(
+        _command(
+            "kube deleted",
+            "Lists deleted Kubernetes objects",
+            "kube.deleted.deleted",
+            flags.KUBE_DELETED,
+            long=help_texts.KUBE_DELETED,
+            example=help_texts.KUBE_DELETED_EXAMPLES,
+            is_addition=True,
+        ),
+        _command(
+            "kube undelete <kind>/<name>",
+            "Brings back a deleted Kubernetes object or namespace",
+            "kube.undelete.undelete",
+            flags.KUBE_UNDELETE,
+            long=help_texts.KUBE_UNDELETE,
+            example=help_texts.KUBE_UNDELETE_EXAMPLES,
+            is_addition=True,
+        ),
+    ),
+    parents=(NAME,),
+    title=KEYS,
+    is_addition=True,
+)
 LS: Final = _command(
     "ls [prefix]",
     "Lists one level of keys and folders",
@@ -381,6 +408,7 @@ ROOT: Final = Command(
         ),
         HISTORY,
         ROLLBACK,
+        KUBE,
         LS,
         DUMP,
         APPLY,

@@ -110,13 +110,43 @@ new writes, so watchers see them and other keys are unaffected. The old values c
 or, with --from-backup, from its backup archive.
 
 A key is skipped if its old or current version has a lease, or if it changes during the rollback. A large
-rollback needs several transactions; if it is interrupted, resume it with the command that it printed."""
+rollback needs several transactions; if it is interrupted, resume it with the command that it printed.
+
+For deleted Kubernetes objects, use kube undelete."""
 
 ROLLBACK_EXAMPLES: Final = f"""  # Undo a deletion made at revision 1043
   {NAME} rollback /app/ --prefix --revert=1043
 
   # Preview a rollback to a point in time that the cluster has already compacted
   {NAME} rollback /app/ --prefix --from-backup=file:///backup --to-time=2026-12-24T18:00:00Z --dry-run"""
+
+KUBE_DELETED: Final = """Lists deleted Kubernetes objects, newest first.
+
+An object has one row with all that went with it. The revision is the one at which its deletion began. The
+state is deleted, terminating, restored, or replaced by another object with that name.
+
+The API server compacts the cluster's history every five minutes. --from-backup reaches further back."""
+
+KUBE_DELETED_EXAMPLES: Final = f"""  # List what was deleted in one namespace during the last two hours
+  {NAME} kube deleted -n shop --from-backup=file:///backup --since=2h"""
+
+KUBE_UNDELETE: Final = """Brings back a deleted Kubernetes object, with its contents and dependents.
+
+The objects return with their uids, as they were before the deletion began. The command only creates keys, and
+these writes bypass admission. Run it again to finish after an interruption, or to check that all is there.
+
+The controller manager must be stopped on each node, except for one object without owners and dependents that
+is no namespace, claim or volume. The command checks that its Lease is no longer renewed, which takes 24
+seconds with Kubernetes' defaults.
+
+Events and the pods of controllers do not return. The preview names what else is left out. The exit code is
+then 1, except for Jobs, pods, and taken names other than those of claims and Secrets."""
+
+KUBE_UNDELETE_EXAMPLES: Final = f"""  # Bring back a namespace that was deleted a moment ago
+  {NAME} kube undelete namespace/shop
+
+  # Preview the return of a Deployment from a snapshot
+  {NAME} kube undelete deployment/web -n shop --from-snapshot=snapshot.db --dry-run"""
 
 LS: Final = """Lists the keys with a prefix, each up to the next / after the prefix.
 

@@ -126,6 +126,7 @@ def test_a_repeated_signal_ends_the_run_with_an_unknown_outcome(scene):
         "doctor",
         "dump /",
         "history k",
+        "kube deleted",
         "ls",
         "rollback k --revert=1",
         "usage",

@@ -51,6 +51,9 @@ class Limits:
             yield count
 
 
+ONE_BY_ONE: Final = Limits(1, 0)
+
+
 def find_limits(history: History, plan: Plan) -> Limits:
     """Return limits that the server accepts, preferring a single transaction for the whole plan.
 
@@ -74,7 +77,7 @@ def find_limits(history: History, plan: Plan) -> Limits:
     if is_too_many(operations):
         operations = max(bisect_left(range(operations), True, 1, key=is_too_many) - 1, 1)
     if operations == 1:
-        return Limits(1, 0)
+        return ONE_BY_ONE
     if operations == count and total <= SINGLE_BYTES_MAX and not is_too_large(total):
         return Limits(operations, total)
     size = min(BYTES_MAX, operations * largest, total - 1)

@@ -81,7 +81,7 @@ class Plan:
     def add(
         self, key: bytes, then: KeyValue | None, now: KeyValue | None, state: KeyState = KeyState.PENDING
     ) -> None:
-        """Add a key if its target (`then`) and baseline (`now`) states differ. Keys must arrive sorted."""
+        """Add a key if its target (`then`) and baseline (`now`) states differ. Keys keep their order."""
         if (then is not None and then.lease) or (now is not None and now.lease):
             action, state, then = WriteKind.NONE, KeyState.LEASED, None
         elif then is None:

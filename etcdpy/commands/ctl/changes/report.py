@@ -48,6 +48,7 @@ class PlanReport(ABC):
         incomplete: the sentence that follows an error between two transactions.
         resume_advice: how to continue after such an error.
         restart_advice: how to start again after a compaction.
+        is_revertible: whether `rollback --revert` is a safe way to undo the run.
         problems: the objections to the plan.
         outcome: `unchanged`, `changed`, or `unknown` if a transaction may still commit.
         revert_command: the command line that undoes this run's writes, once all of them are known.
@@ -58,6 +59,7 @@ class PlanReport(ABC):
     done: ClassVar[str]
     incomplete: ClassVar[str]
     restart_advice: ClassVar[str]
+    is_revertible: ClassVar[bool] = True
 
     def __init__(self, history: History, plan: Plan, baseline: int, resume_advice: str) -> None:
         self.history = history
@@ -92,6 +94,8 @@ class PlanReport(ABC):
 
     def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
         """Record the revisions of this run. `is_mixed` says that other clients wrote between them."""
+        if not self.is_revertible:
+            return
         self.revert_command = revert_command(self.history, first, last)
         if b"\0" in self.history.selection.key:
             self.undo_notes.append(
@@ -105,6 +109,10 @@ class PlanReport(ABC):
             self.undo_notes.append(
                 "Other clients wrote between the transactions. Undoing may revert their writes too."
             )
+
+    def warn(self, problem: Problem) -> None:
+        sys.stderr.write(f"Warning: {problem.text}\n")
+        self.problems.append(problem)
 
     def say(self, text: str) -> None:
         """Write human-readable text. It goes to standard error if standard output is reserved for JSON."""

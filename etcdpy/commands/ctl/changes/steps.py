@@ -12,7 +12,7 @@ from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.limits import Limits, find_limits
+from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, Limits, find_limits
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.problems import PERMISSION, SPACE_ADVICE, find_problems
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
@@ -50,13 +50,16 @@ def preview(
     report: PlanReport,
     options: Options,
     check: Callable[[Limits, int], None] | None = None,
+    *,
+    is_one_by_one: bool = False,
 ) -> tuple[Limits, int]:
     """Print the plan. Return the transaction limits and the number of transactions needed.
 
     Args:
         check: receives both results before anything is printed, and raises CommandError to refuse the plan.
+        is_one_by_one: give each key a transaction of its own.
     """
-    plan, limits = report.plan, Limits(1, 0)
+    plan, limits = report.plan, ONE_BY_ONE
     with watch.lock:
         watch.check()
         if plan.count(KeyState.PENDING):
@@ -64,12 +67,13 @@ def preview(
             for problem in find_problems(history, plan, limits):
                 if problem.kind == PERMISSION and not options.is_set("dry-run"):
                     raise CommandError(f"{problem.text}. {UNCHANGED}")
-                sys.stderr.write(f"Warning: {problem.text}\n")
-                report.problems.append(problem)
+                report.warn(problem)
+        if is_one_by_one:
+            limits = ONE_BY_ONE
         transactions = sum(1 for _ in limits.divide(plan.pending_sizes()))
         if check is not None:
             check(limits, transactions)
-        is_asking = _has_terminal() and not (options.is_set("yes") or options.is_set("dry-run"))
+        is_asking = has_terminal() and not (options.is_set("yes") or options.is_set("dry-run"))
         with before_writing():
             report.show_preview(transactions, is_asking=is_asking)
     return limits, transactions
@@ -84,20 +88,25 @@ def before_writing() -> Iterator[None]:
         raise CommandError(f"{error}. {UNCHANGED}", error.code) from error
 
 
-def _has_terminal() -> bool:
+def has_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty()
 
 
 def ask() -> None:
     """Prompt for confirmation. Raise CommandError unless the user answers yes."""
-    if not _has_terminal():
+    if not has_terminal():
         text = f"there is no terminal to ask on; pass --yes or --dry-run. {UNCHANGED}"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    # Prompt on standard error, because standard output may be redirected.
-    sys.stderr.write("Make these changes? [y/N] ")
-    sys.stderr.flush()
-    if read_line().strip().lower() not in ("y", "yes"):
+    if not is_confirmed("Make these changes?"):
         raise CommandError(f"the answer was not yes. {UNCHANGED}")
+
+
+def is_confirmed(question: str) -> bool:
+    """Ask on the terminal, and return whether the user answers yes."""
+    # Prompt on standard error, because standard output may be redirected.
+    sys.stderr.write(f"{question} [y/N] ")
+    sys.stderr.flush()
+    return read_line().strip().lower() in ("y", "yes")
 
 
 def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transactions: int) -> None:
@@ -125,12 +134,15 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transac
 
 
 def _unknown_advice(report: PlanReport, key: bytes, seen: int, revisions: Collection[int]) -> str:
+    unknown = "The outcome is unknown: the last transaction got no response, and may still commit."
+    if not report.is_revertible:
+        return f"{unknown} The next run shows what is there."
     selection = Selection(key, is_prefix=False)
     command = cluster_command(report.history.client.options, "history", selection, "--values")
     span = f"{min(revisions)}-REVISION" if revisions else "REVISION"
     otherwise = f", or with --revert={min(revisions)}-{max(revisions)} if there is none" if revisions else ""
     return (
-        "The outcome is unknown: the last transaction got no response, and may still commit. "
+        f"{unknown} "
         f"When all members respond again, look for its write after revision {seen}:\n  {command}\n"
         f"`rollback` undoes this run with --revert={span} of that write{otherwise}."
     )
@@ -146,6 +158,8 @@ def _write(writer: PlanWriter, watch: PlanWatch, report: PlanReport) -> CommandE
                 if writer.is_stopping and _count_pending(watch, report):
                     writer.settle_lost_responses()
                     return CommandError(f"interrupted. {rest}", EXIT_INTERRUPTED)
+    except CommandError as error:
+        return CommandError(f"{error}. {rest}", error.code)
     except CompactedError as error:
         return CommandError(f"{error_text(error, report.restart_advice)}. {report.incomplete}")
     except (EtcdError, sqlite3.Error) as error:

@@ -37,6 +37,7 @@ class PlanWriter:
     Args:
         is_atomic: send nothing unless one transaction can bring all keys into their target state.
         is_guarded: send nothing if a key is modified before the first transaction is applied.
+        check: is called before each transaction, and raises CommandError to end the run.
 
     Attributes:
         revisions: the revisions of the applied transactions.
@@ -52,6 +53,7 @@ class PlanWriter:
         *,
         is_atomic: bool = False,
         is_guarded: bool = False,
+        check: Callable[[], None] = lambda: None,
     ) -> None:
         self.revisions: set[int] = set()
         self.is_stopping = False
@@ -61,6 +63,7 @@ class PlanWriter:
         self._limits = limits
         self._is_atomic = is_atomic
         self._is_guarded = is_guarded
+        self._check = check
         self._first_id = 0
         self._failures = 0
 
@@ -74,6 +77,7 @@ class PlanWriter:
         if not changes:
             return None
         self._watch.check()
+        self._check()
         try:
             response = self._client.try_call(rpcs.TXN, transaction(changes))
         except EtcdError as error:

@@ -27,7 +27,9 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.history.cluster import ClusterChanges
     from etcdpy.operations.backup.authors import Author
     from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.format import BaseManifest, Mark
+    from etcdpy.operations.backup.change_replay import ChangeReplay
+    from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
+    from etcdpy.raft.messages import Entry
     from etcdpy.state.mvcc import Store
     from etcdpy.state.mvcc.records import Event
 
@@ -41,12 +43,7 @@ def search_archive(
     history: History, cluster: ClusterChanges, options: Options, limit: int, since_ns: int
 ) -> Findings:
     """Return the newest changes since a time. Raises BackupError, CommandError or EtcdError."""
-    current = history.header().revision
-    timeline = _wait_for_revision(history, options, current)
-    end = _end_of(timeline).revision
-    newest = cluster.read(limit, end, max(end, current))
-    with rollback_archive.refusing_other_history(timeline):
-        return _Search(history, cluster, timeline, options, limit, since_ns).run(newest)
+    return ArchiveSearch(history, cluster, options, limit, since_ns).run()
 
 
 def _wait_for_revision(history: History, options: Options, revision: int) -> TimelineCatalog:
@@ -70,32 +67,42 @@ def _end_of(timeline: TimelineCatalog) -> Mark:
     return max([*marks, *(header.marks[-1:] if header else ())], key=lambda mark: mark.index)
 
 
-class _Search:
-    """Goes back through one timeline, base by base."""
+class ArchiveSearch:
+    """Goes back through the cluster's timeline, base by base. A subclass can collect something else."""
 
     def __init__(
         self,
         history: History,
         cluster: ClusterChanges,
-        timeline: TimelineCatalog,
         options: Options,
         limit: int,
         since_ns: int,
     ) -> None:
         self._history = history
         self._cluster = cluster
-        self._timeline = timeline
+        self._current = history.header().revision
+        self._timeline = _wait_for_revision(history, options, self._current)
         self._options = options
         self._limit = limit
         self._since_ns = since_ns
-        self._found = Findings(0, 0, timeline=timeline.id)
+        self._found = Findings(0, 0, timeline=self._timeline.id)
         self._is_verified = False
 
     @property
     def _rows_left(self) -> int:
         return self._limit - len(self._found.changes)
 
-    def run(self, newest: Findings) -> Findings:
+    @property
+    def _is_complete(self) -> bool:
+        return not self._rows_left
+
+    def run(self) -> Findings:
+        end = _end_of(self._timeline).revision
+        newest = self._cluster.read(self._limit, end, max(end, self._current))
+        with rollback_archive.refusing_other_history(self._timeline):
+            return self._go_back(newest)
+
+    def _go_back(self, newest: Findings) -> Findings:
         """Search the timeline. `newest` has the cluster's changes after the end of the log."""
         timeline, found = self._timeline, self._found
         end, first = _end_of(timeline), timeline.bases[0].mark
@@ -104,7 +111,7 @@ class _Search:
             self._add_unarchived(end.revision, newest, NOT_ARCHIVED)
         problem = BEFORE_ARCHIVE
         for base in [one for one in reversed(timeline.bases) if one.index <= end.index]:
-            if self._is_verified and (not self._rows_left or end.time_ns < self._since_ns):
+            if self._is_verified and (self._is_complete or end.time_ns < self._since_ns):
                 break
             try:
                 self._replay(base, end)
@@ -130,7 +137,7 @@ class _Search:
         if self._since_ns:
             return
         found.begins_after = min(first.revision, self._history.oldest_revision())
-        if self._rows_left and found.begins_after < first.revision:
+        if not self._is_complete and found.begins_after < first.revision:
             older = self._cluster.read(self._rows_left, 0, first.revision)
             found.begins_after = older.begins_after
             if older.changes:
@@ -147,9 +154,7 @@ class _Search:
             try:
                 with Progress(label, end.index - base.index, in_bytes=False) as progress:
                     for header, entries in self._timeline.log.entries(base.index, end.index):
-                        changes = NewestChanges(self._limit, partial(self._read_value, replay.store))
-                        replay.apply(header, entries, partial(self._collect, changes))
-                        rows.extend(reversed(changes.rows()))
+                        rows.extend(reversed(self._apply(replay, header, entries)))
                         index, revision = entries[-1].index, replay.store.revision
                         progress.advance(len(entries))
             except (DamagedError, WrongKeyError) as error:
@@ -160,6 +165,12 @@ class _Search:
                 self._verify(replay.store)
         self._fill_gap(revision, end.revision, problem)
         self._found.changes += list(reversed(rows))[: self._rows_left]
+
+    def _apply(self, replay: ChangeReplay, header: SegmentHeader, entries: list[Entry]) -> list[Change]:
+        """Replay entries of a segment, and return their rows, newest first."""
+        changes = NewestChanges(self._limit, partial(self._read_value, replay.store))
+        replay.apply(header, entries, partial(self._collect, changes))
+        return changes.rows()
 
     def _collect(self, changes: NewestChanges, event: Event, author: Author) -> None:
         if author.time_ns < self._since_ns:

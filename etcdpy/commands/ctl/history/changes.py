@@ -62,6 +62,7 @@ class Findings:
         notes: sentences about the source, for the user.
         revert_command: the command that undoes the newest revision, if one can.
         command: the same with `--to-rev`, which only the JSON has.
+        undelete_command: replaces both after the deletion of a Kubernetes object.
     """
 
     revision: int
@@ -72,6 +73,7 @@ class Findings:
     notes: list[str] = field(default_factory=list)
     revert_command: str | None = None
     command: str | None = None
+    undelete_command: str | None = None
 
 
 class _Deletion:

@@ -12,6 +12,7 @@ from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_comman
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import show_history
+from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
 
 if TYPE_CHECKING:
@@ -42,6 +43,7 @@ def history(arguments: Sequence[str], options: Options) -> None:
         found.notes += selection.prefix_hints(has_findings=bool(found.changes))
         if found.changes:
             _add_undo_commands(past, cluster, found, options)
+            add_advice(past, found)
         show_history(client.printer, found, options, is_limited=is_limited)
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines, text_lines
+from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.state.usage.labels import hex_label, key_label
@@ -42,7 +43,7 @@ def _lines(
         yield "Times with ~ are approximate: the member was catching up, or a clock was wrong."
     if is_limited:
         yield "There may be older changes; --limit=0 shows all."
-    yield from map(printable, map(_gap_text, found.gaps))
+    yield from map(printable, map(gap_text, found.gaps))
     if found.begins_after <= 1:
         yield "The history begins at revision 1."
     elif found.timeline:
@@ -52,7 +53,10 @@ def _lines(
     yield from map(printable, found.notes)
     if not found.timeline:
         yield "If the cluster has a backup, --from-backup adds times, users and compacted changes."
-    if found.revert_command is not None:
+    if found.undelete_command is not None:
+        yield "To bring back this Kubernetes object, with all that went with it:"
+        yield f"  {found.undelete_command}"
+    elif found.revert_command is not None:
         yield f"To undo revision {found.changes[0].revision}:"
         yield f"  {found.revert_command}"
 
@@ -76,6 +80,11 @@ def _table(found: Findings, options: Options, label: Callable[[bytes], str]) -> 
 
 def _details(change: Change, options: Options, label: Callable[[bytes], str]) -> Iterator[str]:
     """Yield the lines below a row. Each begins with a mark, so that no value can imitate other output."""
+    shown = change.value if change.is_put else change.previous
+    if label is not hex_label and shown and (metadata := metadata_lines(change.key, shown)):
+        yield from metadata
+        if not shown.startswith(b"{"):  # only JSON is readable without a schema
+            return
     if change.value is not None and options.is_set("values"):
         lines = None if label is hex_label else text_lines(change.value)
         if lines is None or b"\n" not in change.value:
@@ -95,11 +104,11 @@ def _author_cells(change: Change) -> list[str]:
     author = change.author
     if author is None:
         return [UNKNOWN] * 3
-    time = ("~" if author.is_approximate else "") + _time_text(author.time_ns)
+    time = ("~" if author.is_approximate else "") + format_time(author.time_ns)
     return [time, printable(author.user) or UNKNOWN, printable(author.member) or UNKNOWN]
 
 
-def _time_text(time_ns: int) -> str:
+def format_time(time_ns: int) -> str:
     from etcdpy.operations.backup.catalog import time_text  # not needed without an archive
 
     return time_text(time_ns)
@@ -121,7 +130,7 @@ def _kind_text(change: Change) -> str:
     return f"lease expired or revoked by {author.user}" if author.user else "lease expired or revoked"
 
 
-def _gap_text(gap: Gap) -> str:
+def gap_text(gap: Gap) -> str:
     revisions = f"revisions {gap.first} to {gap.last}"
     if gap.is_missing:
         return f"Warning: the history has a gap. Neither archive nor cluster has {revisions}: {gap.reason}."
@@ -147,6 +156,7 @@ def _json(found: Findings, options: Options, *, is_limited: bool) -> Iterator[st
         "notes": found.notes,
         "command": found.command,
         "revert_command": found.revert_command,
+        "undelete_command": found.undelete_command,
     }
     yield json_text(head).removesuffix("}") + ',"changes":['
     for position, change in enumerate(found.changes):
@@ -167,7 +177,9 @@ def _fields(change: Change, options: Options) -> dict[str, object]:
         fields["value"] = change.value
     if options.is_set("diff") and change.count == 1:
         fields["diff"] = json_diff_lines(change.previous, change.value)
+    if metadata := read_metadata(change.key, change.value if change.is_put else change.previous):
+        fields["object"] = metadata
     if (author := change.author) is not None:
-        fields["time"], fields["approximate"] = _time_text(author.time_ns), author.is_approximate
+        fields["time"], fields["approximate"] = format_time(author.time_ns), author.is_approximate
         fields["user"], fields["member"] = author.user or None, author.member or None
     return fields

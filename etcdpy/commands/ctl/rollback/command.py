@@ -21,6 +21,7 @@ from etcdpy.commands.ctl.changes.steps import (
     write_plan,
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
+from etcdpy.commands.ctl.kube.in_rollback import EndangeredObjects
 from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
 from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
 from etcdpy.commands.ctl.rollback.request import Span, continuing_command, parse_selection, parse_span
@@ -54,6 +55,10 @@ def _run(history: History, plan: Plan, span: Span | None, options: Options) -> N
     with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
         limits, transactions = preview(history, watch, report, options)
+        with watch.lock:
+            endangered = EndangeredObjects(history.client, plan)
+        if problem := endangered.find_problem():
+            report.warn(problem)
         if options.is_set("dry-run"):
             if transactions and not report.is_json:
                 report.say(f"{UNCHANGED}. {report.command_heading}:\n  {report.command}\n")
@@ -66,5 +71,7 @@ def _run(history: History, plan: Plan, span: Span | None, options: Options) -> N
             if not options.is_set("yes"):
                 ask()
             with before_writing():
+                if transactions > 1:
+                    endangered.check_stopped()
                 report.say(f"If this is interrupted, continue with:\n  {report.command}\n")
         write_plan(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)

@@ -90,11 +90,20 @@ def check_selection(
         time_flag: the name of the command's flag that takes a time.
         own_problems: for each of the command's own checks, whether it has failed, and its error text.
     """
-    given = options.given
     problems = (
         (len(arguments) != 1, f"{command} command needs one argument: a key, or a prefix with --prefix"),
         (not any(arguments) and not options.is_set("prefix"), "the key is empty; --prefix selects all keys"),
         *own_problems,
+        *archive_problems(options, time_flag),
+    )
+    check_problems(problems)
+    return Selection(text_bytes(arguments[0]), options.is_set("prefix"))
+
+
+def archive_problems(options: Options, time_flag: str) -> Iterable[tuple[bool, str]]:
+    """Return the checks of the flags that select an archive and a time in it."""
+    given = options.given
+    return (
         *(
             (name in given and not unwrap(options.text(name)), f"--{name} is empty")
             for name in (time_flag, "from-backup", "timeline")
@@ -104,9 +113,12 @@ def check_selection(
             for name in (time_flag, "identity", "timeline")
         ),
     )
+
+
+def check_problems(problems: Iterable[tuple[bool, str]]) -> None:
+    """Raise CommandError with the text of the first check that has failed."""
     if problem := next((text for is_found, text in problems if is_found), ""):
         raise CommandError(problem, EXIT_BAD_ARGUMENTS)
-    return Selection(text_bytes(arguments[0]), options.is_set("prefix"))
 
 
 def continuing_command(options: Options, selection: Selection, target: Target, baseline: int) -> str:

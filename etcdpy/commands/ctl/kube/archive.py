@@ -1,0 +1,80 @@
+"""Reads deletions and old objects from a backup archive."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.history.archive import ArchiveSearch
+from etcdpy.commands.ctl.rollback.archive import archive_errors, choose_timeline, connect_archive, read_range
+from etcdpy.commands.time_flags import read_time
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.moments import Moment
+from etcdpy.proto.kv_pb2 import KeyValue
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.history.changes import Change, Findings
+    from etcdpy.commands.ctl.kube.deletions import Deletion, Step
+    from etcdpy.commands.ctl.kube.search import DeletionSearch
+    from etcdpy.operations.backup.authors import Author
+    from etcdpy.operations.backup.change_replay import ChangeReplay
+    from etcdpy.operations.backup.format import SegmentHeader
+    from etcdpy.raft.messages import Entry
+    from etcdpy.state.mvcc.records import Event
+
+
+def search_deletions(
+    history: History, search: DeletionSearch, is_enough: Callable[[list[Deletion]], bool]
+) -> Findings:
+    """Verify that the archive is this cluster's, and add its steps to `search`. Raises CommandError."""
+    with archive_errors():
+        return _StepSearch(history, search, is_enough).run()
+
+
+def read_archived(history: History, timeline_id: str, revision: int) -> Generator[KeyValue]:
+    """Yield the selected keys at a revision of a timeline that `search_deletions` has verified."""
+    with archive_errors():
+        from etcdpy.operations.backup.replay import replayed  # requires Unix
+
+        catalog = Catalog(connect_archive(history.client.options), Progress)
+        timeline = choose_timeline(history, catalog, timeline_id)
+        with (
+            replayed(timeline, Moment(revision=revision), progress=Progress) as replay,
+            Progress("Reading the old objects", in_bytes=False),
+        ):
+            yield from history.selection.read(partial(read_range, replay.store))
+
+
+class _StepSearch(ArchiveSearch):
+    def __init__(
+        self, history: History, search: DeletionSearch, is_enough: Callable[[list[Deletion]], bool]
+    ) -> None:
+        options = history.client.options
+        search.since_ns = read_time(options, "since") if "since" in options.given else 0
+        super().__init__(history, search, options, 1, search.since_ns)
+        self._search = search
+        self._is_enough = is_enough
+
+    @property
+    def _is_complete(self) -> bool:
+        return self._is_enough(self._search.deletions())
+
+    def _apply(self, replay: ChangeReplay, header: SegmentHeader, entries: list[Entry]) -> list[Change]:
+        steps: list[Step] = []
+
+        def read_previous(event: Event) -> KeyValue:
+            return KeyValue.FromString(replay.store.range(event.key, revision=event.mod_revision - 1).kvs[0])
+
+        def collect(event: Event, author: Author) -> None:
+            written = KeyValue.FromString(event.kv)
+            written.mod_revision = event.mod_revision  # a stored deletion has only its key
+            if step := self._search.find_step(written, partial(read_previous, event)):
+                steps.append(step._replace(time_ns=author.time_ns))
+
+        replay.apply(header, entries, collect)
+        self._search.add(steps)  # not earlier, because the segment may prove damaged
+        return []

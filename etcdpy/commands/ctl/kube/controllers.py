@@ -1,0 +1,97 @@
+"""Finds out whether the controller manager is running, by observing its Lease.
+
+The times in the Lease come from another machine's clock, so only a write that we see counts as a renewal.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.steps import has_terminal, is_confirmed
+from etcdpy.commands.ctl.kube.kinds import LEASES
+from etcdpy.commands.ctl.kube.layout import Place
+from etcdpy.commands.ctl.kube.objects import read_object
+from etcdpy.foundation.escaping import printable
+
+if TYPE_CHECKING:
+    from etcdpy.commands.ctl.kube.live import Registry
+
+LEASE: Final = Place(LEASES, "kube-system", "kube-controller-manager")
+DEFAULT_LEASE_S: Final = 15
+LEASE_S_MAX: Final = 600
+# The silence that proves a stop, in lease durations. With the default of 15 s, a standby on another node
+# polls every 2 to 4.4 s. It can be that late both in seeing the last renewal and in taking over.
+QUIET_DURATIONS: Final = 1.6
+POLL_S: Final = 0.2
+HOW_TO_STOP: Final = (
+    "Stop it on each control plane node. With kubeadm:\n"
+    "  mv /etc/kubernetes/manifests/kube-controller-manager.yaml /etc/kubernetes/\n"
+    "The API server and all workloads keep running"
+)
+
+
+class ControllerManager:
+    """Observes the Lease from its construction on. All methods raise EtcdError."""
+
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
+        self._pair = registry.read_pair(LEASE)
+        self._quiet_since = time.monotonic()
+
+    def was_renewed(self) -> bool:
+        """Return whether the Lease has been written since it was last read."""
+        previous, self._pair = self._pair, self._registry.read_pair(LEASE)
+        if self._pair == previous:
+            return False
+        self._quiet_since = time.monotonic()
+        return True
+
+    def is_running(self) -> bool:
+        """Wait for a renewal, or until none can be expected. Without a Lease, return False."""
+        if (left_s := self._quiet_until() - time.monotonic()) > 0:
+            _say(f"Checking for up to {left_s:.0f} s that no controller manager renews its Lease.")
+        return self._wait_for_renewal()
+
+    def require_stopped(self, advice: str) -> None:
+        """Return when it is stopped. Without a terminal, raise CommandError with `advice` if it runs."""
+        if self.is_running():
+            holder = printable(self._detail("holder")) or "it"
+            text = f"controller manager is running: {holder} renews its Lease. {HOW_TO_STOP}"
+            if not has_terminal():
+                raise CommandError(f"the {text}. {advice}")
+            _say(f"The {text}.\nWaiting until its Lease has expired. Ctrl-C cancels.")
+            while self._wait_for_renewal():
+                pass
+        if self._pair is None and not self._registry.client.options.is_set("controller-manager-stopped"):
+            text = f"controller manager has no Lease, so nothing shows whether it is running. {HOW_TO_STOP}"
+            if not has_terminal():
+                raise CommandError(f"the {text}. Then pass --controller-manager-stopped")
+            if not is_confirmed(f"The {text}.\nIs it stopped on each node?"):
+                raise CommandError("the answer was not yes")
+
+    def _wait_for_renewal(self) -> bool:
+        while True:
+            is_over = time.monotonic() >= self._quiet_until()  # before the read, which may be slow
+            if self.was_renewed():
+                return True
+            if is_over:
+                return False
+            time.sleep(POLL_S)
+
+    def _quiet_until(self) -> float:
+        if self._pair is None:
+            return self._quiet_since
+        text = self._detail("seconds")
+        seconds = min(float(text), LEASE_S_MAX) if text.isdecimal() else DEFAULT_LEASE_S
+        return self._quiet_since + QUIET_DURATIONS * seconds
+
+    def _detail(self, name: str) -> str:
+        return "" if self._pair is None else read_object(LEASE, self._pair).detail(name)
+
+
+def _say(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+    sys.stderr.flush()

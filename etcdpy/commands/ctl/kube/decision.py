@@ -1,0 +1,249 @@
+"""A pure function that decides which old objects are created, and says why the others are not."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.commands.ctl.kube import kinds
+from etcdpy.commands.ctl.kube.layout import Place
+from etcdpy.commands.ctl.kube.objects import KubeObject
+from etcdpy.commands.ctl.kube.selection import handle, owner_handles, why_never_restored
+
+if TYPE_CHECKING:
+    from collections.abc import Hashable, Iterator, Sequence
+
+SILENT: Final = "silent"
+NAME_TAKEN: Final = "name-taken"
+STILL_TERMINATING: Final = "it is still terminating. Wait until it is gone, or see which finalizer holds it"
+_OVERRIDE: Final = "which can break every list of its kind; --allow-unreadable writes it anyway"
+# A new object with the same name does not have the old one's data.
+_IRREPLACEABLE: Final = (kinds.CLAIMS, kinds.SECRETS)
+_RECLAIMING: Final = ("Delete", "Recycle")
+
+
+@dataclass(slots=True)
+class Live:
+    """The part of the cluster's present state that the decision needs.
+
+    Attributes:
+        encryption_keys: for each resource, the keys that its values use. "" stands for unencrypted values.
+    """
+
+    objects: dict[Place, KubeObject] = field(default_factory=dict)
+    encryption_keys: dict[str, set[str]] = field(default_factory=dict)
+
+
+class Omission(NamedTuple):
+    """Why an object is left out. Scripts read `reason`. A failure makes the exit code 1."""
+
+    subject: KubeObject
+    reason: str
+    text: str
+    is_failure: bool = True
+
+
+@dataclass(slots=True)
+class Decision:
+    """What to create, in order. If `refusal` is set, the named object cannot return, and nothing does."""
+
+    create: list[KubeObject] = field(default_factory=list)
+    present: int = 0
+    left_out: list[Omission] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    refusal: Omission | None = None
+
+
+def decide(
+    root: KubeObject, members: Sequence[KubeObject], live: Live, *, allows_unreadable: bool = False
+) -> Decision:
+    """Decide about `members`, which are the root and all that belongs to it."""
+    rules = _Rules(root, members, live, allows_unreadable)
+    omitted = rules.find_omissions()
+    if root.place in omitted:
+        return Decision(refusal=omitted[root.place])
+    kept = [one for one in members if one.place not in omitted]
+    create = [one for one in kept if one.place not in live.objects]
+    for one in kept:
+        if omission := _check_volume_of(one, live):
+            omitted[omission.subject.place] = omission
+    named = [omitted[place] for place in sorted(omitted) if omitted[place].reason != SILENT]
+    return Decision(create, len(kept) - len(create), named, list(_notes(root, kept, live)))
+
+
+class _Rules:
+    """The checks of single objects. Each returns None if it has no objection."""
+
+    def __init__(
+        self, root: KubeObject, members: Sequence[KubeObject], live: Live, allows_unreadable: bool
+    ) -> None:
+        self._root = root
+        self._members = {one.place: one for one in members}
+        self._live = live
+        self._allows_unreadable = allows_unreadable
+        self._addresses = {text: one.place for one in live.objects.values() for text in _addresses(one)}
+        self._any_keys = {""}.union(*live.encryption_keys.values())
+        self._live_handles = {handle(one) for one in live.objects.values() if not one.is_terminating}
+        self._places: dict[Hashable, Place] = {handle(one): one.place for one in members}
+        self._omitted: dict[Place, Omission] = {}
+
+    def find_omissions(self) -> dict[Place, Omission]:
+        omitted = self._omitted
+        omitted.update((place, found) for place, one in self._members.items() if (found := self._check(one)))
+        count = -1
+        while count < len(omitted):  # an omission spreads to contents and dependents
+            count = len(omitted)
+            for place, one in self._members.items():
+                if self._is_created(place) and (found := self._check_holders(one) or self._check_owners(one)):
+                    omitted[place] = found
+        return omitted
+
+    def _is_created(self, place: Place) -> bool:
+        return place in self._members and place not in self._omitted and place not in self._live.objects
+
+    def _check(self, one: KubeObject) -> Omission | None:
+        if text := why_never_restored(one):
+            return Omission(one, SILENT, text, is_failure=False)
+        if (current := self._live.objects.get(one.place)) is not None:
+            return _check_name(one, current)
+        if one.is_malformed:
+            return Omission(one, "malformed", "its value is malformed, or is no Kubernetes object")
+        for text in _addresses(one):
+            if text in self._addresses:
+                return Omission(one, "address-taken", f"its {text} is taken by {self._addresses[text]}")
+        omission = self._check_named(one) if one.place == self._root.place else _check_unnamed(one)
+        if omission or self._allows_unreadable:
+            return omission
+        return self._check_key(one) or self._check_version(one)
+
+    def _check_named(self, one: KubeObject) -> Omission | None:
+        claim = one.detail("claim_uid")
+        if claim and claim not in self._live_handles and one.detail("policy") in _RECLAIMING:
+            text = "Kubernetes would reclaim the deleted volume and its disk; undelete its claim first"
+            return Omission(one, "volume-deleted", text)
+        return None
+
+    def _check_key(self, one: KubeObject) -> Omission | None:
+        # Each resource has its own list of keys, so other resources count only if this one has no values.
+        if one.encryption_key in self._live.encryption_keys.get(one.place.resource, self._any_keys):
+            return None
+        text = f"no live {one.kind} uses its encryption key {one.encryption_key}. The key may be retired"
+        if not one.encryption_key:
+            text = (
+                f"unlike every live {one.kind}, it is not encrypted. The provider `identity` may be retired"
+            )
+        return Omission(one, "encryption-key", f"{text}, {_OVERRIDE}")
+
+    def _check_version(self, one: KubeObject) -> Omission | None:
+        if one.place.crd is None or not one.uid:
+            return None
+        crd = self._live.objects.get(one.place.crd) or self._members.get(one.place.crd)
+        version = one.api_version.rpartition("/")[2]
+        if crd is None or not crd.uid:
+            return None
+        if version not in crd.find("versions"):
+            return Omission(one, "version-removed", f"its CRD no longer has version {version}, {_OVERRIDE}")
+        if crd.detail("scope") == ("Cluster" if one.place.namespace else "Namespaced"):
+            return Omission(one, "version-removed", f"its CRD now has another scope, {_OVERRIDE}")
+        return None
+
+    def _check_holders(self, one: KubeObject) -> Omission | None:
+        for place in one.place.containers:
+            current = self._live.objects.get(place)
+            noun = "CRD" if place.resource == kinds.CRDS else "namespace"
+            if current is None and not self._is_created(place):
+                return Omission(one, f"{noun.lower()}-missing", f"its {noun} is gone; undelete {place} first")
+            if current is not None and current.is_terminating:
+                return Omission(one, "terminating", f"its {noun} {place.name} is still terminating")
+        service = one.place._replace(resource=kinds.SERVICES)
+        if one.place.resource == kinds.ENDPOINTS and service in self._omitted:
+            return Omission(one, SILENT, "its Service is left out", is_failure=False)
+        return None
+
+    def _check_owners(self, one: KubeObject) -> Omission | None:
+        """Leave out what the garbage collector would delete, because none of its owners will exist."""
+        handles = owner_handles(one)
+        places = [self._places[link] for link in handles if link in self._places]
+        if not handles or not self._live_handles.isdisjoint(handles) or any(map(self._is_created, places)):
+            return None
+        cause = next((self._omitted[place] for place in places if place in self._omitted), None)
+        if cause is None:
+            owner = f"{one.owners[0].kind.lower()}/{one.owners[0].name}"
+            text = f"its owner {owner} is gone, so the garbage collector would delete it; undelete the owner"
+            return Omission(one, "owner-missing", text)
+        text = f"its owner {cause.subject.place} is left out"
+        if cause.reason == SILENT:
+            return Omission(one, SILENT, text, is_failure=False)
+        is_lost = one.place.resource in _IRREPLACEABLE and not _runs_once(cause.subject)
+        return Omission(one, "owner-missing", text, cause.is_failure or is_lost)
+
+
+def _runs_once(one: KubeObject) -> bool:
+    return one.place.resource in (kinds.JOBS, kinds.PODS)
+
+
+def _check_name(one: KubeObject, current: KubeObject) -> Omission | None:
+    if current.is_terminating:
+        return Omission(one, "terminating", STILL_TERMINATING, not _runs_once(one))
+    if one.is_same(current) or one.place.is_container:
+        return None
+    text = f"its name is in use by another object, with uid {current.uid}"
+    if not (one.uid and current.uid):
+        text = "its name is in use by another value. That may be a later version, but no uid can be compared"
+    return Omission(one, NAME_TAKEN, text, one.place.resource in _IRREPLACEABLE)
+
+
+def _check_unnamed(one: KubeObject) -> Omission | None:
+    """Leave out what returns only if the user names it."""
+    resource, advice = one.place.resource, "would run again; undelete it by name if it should"
+    if resource == kinds.PODS:
+        return Omission(one, "bare-pod", f"a pod without a controller {advice}", is_failure=False)
+    if resource == kinds.JOBS and not one.is_finished_job:
+        return Omission(one, "unfinished-job", f"an unfinished Job {advice}", is_failure=False)
+    if resource == kinds.VOLUMES:
+        return Omission(one, "volume-deleted", "the volume was deleted, and its disk may be gone")
+    return None
+
+
+def _check_volume_of(claim: KubeObject, live: Live) -> Omission | None:
+    """Name a volume that will not bind. Its claim still returns, or a StatefulSet would make an empty one."""
+    if not (name := claim.detail("volume")):
+        return None
+    place = Place(kinds.VOLUMES, "", name)
+    volume = live.objects.get(place)
+    subject = KubeObject(place, "PersistentVolume")
+    if volume is None:
+        text = (
+            f"the volume was deleted, and its disk may be gone, so {claim.place} will be Lost. "
+            "If the disk exists, undelete the volume by name; otherwise delete the claim"
+        )
+        return Omission(subject, "volume-deleted", text)
+    if volume.detail("claim_name") and volume.detail("claim_uid") != claim.uid:
+        text = f"the volume's claimRef names another claim, so {claim.place} will be Lost"
+        return Omission(subject, "volume-taken", text)
+    is_reclaimed = volume.detail("policy") in _RECLAIMING and volume.detail("phase") in ("Released", "Failed")
+    if volume.is_terminating or is_reclaimed:
+        text = f"the volume of {claim.place} is being deleted, and its disk may be gone"
+        return Omission(subject, "volume-deleted", text)
+    return None
+
+
+def _addresses(service: KubeObject) -> list[str]:
+    return [
+        *(f"address {one}" for one in service.find("address", "addresses") if one != "None"),
+        *(f"node port {one}" for one in service.find("node_ports", "health_port")),
+    ]
+
+
+def _notes(root: KubeObject, kept: Sequence[KubeObject], live: Live) -> Iterator[str]:
+    current = live.objects.get(root.place)
+    if current is not None and not root.is_same(current):
+        yield f"{root.place} was made again. It stays as it is, and takes the old contents back."
+    if current is None and root.place.resource == kinds.VOLUMES:
+        yield "Warning: this brings back only the object of a deleted volume. Its disk may be gone."
+    if current is None and root.encryption_key:
+        yield "Encryption hides whether it was terminating or has lost its owner. If so, it is deleted again."
+    elif root.place.resource != kinds.NAMESPACES and any(map(any, live.encryption_keys.values())):
+        yield "Encrypted objects hide their owners. If any went with this one, undelete them by name."
+    if any(one.owners and not live.objects.get(one.place, one).owners for one in kept):
+        yield "Some dependents were orphaned. They stay as they are, unless their controller adopts them."

@@ -1,0 +1,164 @@
+"""Runs `kube deleted`, which lists deletions with all that went with them."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.commands.commandline.go_text import json_text
+from etcdpy.commands.commandline.table import columns_text
+from etcdpy.commands.ctl.changes.suggestions import archive_flags
+from etcdpy.commands.ctl.client import command_errors, open_quiet_client
+from etcdpy.commands.ctl.history.report import UNKNOWN, format_time
+from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
+from etcdpy.commands.ctl.kube.kinds import NAMESPACES
+from etcdpy.commands.ctl.kube.layout import Place
+from etcdpy.commands.ctl.kube.live import Registry
+from etcdpy.commands.ctl.kube.request import kube_command, parse_layout
+from etcdpy.commands.ctl.kube.search import DeletionSearch
+from etcdpy.commands.ctl.kube.selection import is_bookkeeping, why_never_restored
+from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.rollback.request import check_problems
+from etcdpy.foundation.escaping import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.history.changes import Findings
+
+# Maximum number of kinds in a row of the table. The JSON has all.
+KINDS_MAX: Final = 4
+
+
+class _Row(NamedTuple):
+    deletion: Deletion
+    dependents: Counter[str]
+    state: str
+    command: str | None
+
+
+def deleted(arguments: Sequence[str], options: Options) -> None:
+    """Print the deletions, newest first."""
+    problems = (
+        (bool(arguments), "kube deleted takes no arguments; -n selects a namespace"),
+        (options.number("limit") < 0, "--limit must not be negative; 0 shows all deletions"),
+    )
+    check_problems(problems)
+    layout, limit = parse_layout(options), options.number("limit") or sys.maxsize
+    with closing(open_quiet_client(options)) as client, command_errors():
+        client.printer.require_format("simple", "json")
+        registry = Registry(client, layout)
+        search = DeletionSearch(registry.history, layout, with_events=options.is_set("all"))
+
+        def choose(deletions: list[Deletion]) -> list[Group]:
+            return [one for one in group_deletions(deletions) if _is_shown(one, options, search.since_ns)][
+                :limit
+            ]
+
+        found = search.run(lambda deletions: sum(bool(one.cause.began) for one in choose(deletions)) == limit)
+        rows = [_make_row(registry, group, found.timeline) for group in choose(search.deletions())]
+        found.notes += [] if rows else registry.prefix_hints()
+        found.notes += (
+            f"The deletion of {row.deletion.subject.place} began before what was read, so more may be gone."
+            for row in rows
+            if not row.deletion.began
+        )
+        if client.printer.format == "json":
+            write(_json(rows, found, is_limited=len(rows) == limit))
+        else:
+            write(_table(rows, has_times=bool(found.timeline)) if rows else "No deletions were found.\n")
+            write(
+                "".join(f"{line}\n" for line in _footer(rows, found, options, is_limited=len(rows) == limit))
+            )
+
+
+def _is_shown(group: Group, options: Options, since_ns: int) -> bool:
+    subject, namespace = group.cause.subject, options.text("namespace")
+    if 0 < group.cause.time_ns < since_ns or (is_routine(subject) and not options.is_set("all")):
+        return False
+    wanted = Place(NAMESPACES, "", namespace)
+    places = (one.place for one in (subject, *group.others))
+    return not namespace or any(place == wanted or place.namespace == namespace for place in places)
+
+
+def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
+    subject, command = group.cause.subject, None
+    current = registry.read(subject.place)
+    if current is None:
+        state = "deleted"
+    elif subject.is_same(current):
+        state = "terminating" if current.is_terminating else "restored"
+    else:
+        state = "replaced"
+    if not (why_never_restored(subject) or subject.is_malformed):
+        flags = archive_flags(registry.client.options, timeline)
+        if not (subject.encryption_key and subject.place.is_container):  # its mark is hidden
+            flags.append(f"--deleted-at={group.cause.began}")
+        command = kube_command(registry, "undelete", *subject.place.arguments, *flags)
+    dependents = Counter(one.kind for one in group.others if not is_bookkeeping(one))
+    return _Row(group.cause, dependents, state, command)
+
+
+def _table(rows: Sequence[_Row], *, has_times: bool) -> str:
+    def cells(row: _Row) -> list[str]:
+        place = row.deletion.subject.place
+        time = [_time(row.deletion) or UNKNOWN] if has_times else []
+        names = place.namespace or UNKNOWN, place.arguments[0], row.state, _dependents_text(row.dependents)
+        return [str(row.deletion.revision), *time, *map(printable, names)]
+
+    headings = ["revision", *(["time"] if has_times else []), "namespace", "object", "state", "with it"]
+    return columns_text(headings, list(map(cells, rows)))
+
+
+def _dependents_text(counts: Counter[str]) -> str:
+    largest = counts.most_common(KINDS_MAX)
+    rest = counts.total() - sum(count for _, count in largest)
+    return ", ".join(f"{count:,} {kind}" for kind, count in (*largest, ("more", rest)) if count) or UNKNOWN
+
+
+def _time(deletion: Deletion) -> str | None:
+    return format_time(deletion.time_ns) if deletion.time_ns else None
+
+
+def _footer(rows: Sequence[_Row], found: Findings, options: Options, *, is_limited: bool) -> Iterator[str]:
+    yield ""
+    if is_limited:
+        yield "There may be older deletions; --limit=0 shows all."
+    if not options.is_set("all"):
+        yield "Routine deletions are hidden; --all shows them."
+    yield f"The history begins after revision {found.begins_after}."
+    yield from map(printable, found.notes)
+    if not found.timeline:
+        yield "If the cluster has a backup, --from-backup adds times and compacted deletions."
+    for row in rows:
+        place = row.deletion.subject.place
+        if row.command and (row.state == "deleted" or (row.state == "replaced" and place.is_container)):
+            yield printable(f"To bring back {place}:")
+            yield f"  {row.command}"
+            break
+
+
+def _json(rows: Sequence[_Row], found: Findings, *, is_limited: bool) -> str:
+    deletions = [
+        {
+            "revision": row.deletion.revision,
+            "time": _time(row.deletion),
+            **row.deletion.subject.json_fields(),
+            "dependents": dict(row.dependents.most_common()),
+            "state": row.state,
+            "command": row.command,
+        }
+        for row in rows
+    ]
+    fields = {
+        "revision": found.revision,
+        "begins_after": found.begins_after,
+        "limited": is_limited,
+        "timeline": found.timeline or None,
+        "notes": found.notes,
+        "deletions": deletions,
+    }
+    return json_text(fields) + "\n"

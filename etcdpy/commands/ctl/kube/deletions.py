@@ -1,0 +1,137 @@
+"""Pure functions that turn writes into deletions, and group the deletions that had one cause.
+
+Kubernetes deletes an object with finalizers in two steps: a put sets the deletion mark, and the key is
+deleted when the contents or dependents are gone. A deletion *begins* with its first step.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.commands.ctl.kube import kinds
+from etcdpy.commands.ctl.kube.objects import read_object
+from etcdpy.commands.ctl.kube.selection import holders, is_bookkeeping
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+
+    from etcdpy.commands.ctl.kube.layout import Place
+    from etcdpy.commands.ctl.kube.objects import KubeObject
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+# A healthy cluster deletes these all the time.
+_ROUTINE: Final = (kinds.LEASES, "certificatesigningrequests", "podcertificaterequests", "volumeattachments")
+_ROUTINE_IF_CONTROLLED: Final = (
+    *(kinds.PODS, kinds.JOBS, "replicasets", "controllerrevisions", "endpointslices"),
+    *("csistoragecapacities", "resourceclaims", "resourceslices"),
+)
+
+
+class Step(NamedTuple):
+    """A write that has marked or deleted an object. `before` is the object before that write."""
+
+    revision: int
+    before: KubeObject
+    is_mark: bool
+    time_ns: int = 0
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Deletion:
+    """One deletion of an object.
+
+    Attributes:
+        began: the revision of the first step; 0 if the history lacks it.
+        ended: the revision that deleted the key; 0 if none has.
+        time_ns: the time of `revision`; 0 if it is unknown.
+    """
+
+    subject: KubeObject
+    began: int
+    ended: int
+    time_ns: int = 0
+
+    @property
+    def revision(self) -> int:
+        return self.began or self.ended
+
+
+@dataclass(slots=True)
+class Group:
+    """A deletion, and the objects that went with it."""
+
+    cause: Deletion
+    others: list[KubeObject] = field(default_factory=list)
+
+
+def read_step(place: Place, written: KeyValue, read_previous: Callable[[], KeyValue]) -> Step | None:
+    """Return the step that a write is, if any. A deletion has version 0, and a creation version 1."""
+    is_put = written.version > 0
+    if is_put and (written.version == 1 or not read_object(place, written).is_terminating):
+        return None
+    before = read_object(place, read_previous())
+    return None if is_put and before.is_terminating else Step(written.mod_revision, before, is_put)
+
+
+def pair_steps(steps: Iterable[Step]) -> list[Deletion]:
+    """Return the deletions, newest first."""
+    found: list[Deletion] = []
+    positions: dict[tuple[Place, str], int] = {}
+    for revision, before, is_mark, time_ns in sorted(steps, key=lambda step: step.revision):
+        identity = before.place, before.uid
+        if before.is_terminating and identity in positions:
+            # This also covers an object that `rollback` has brought back with its mark.
+            found[positions[identity]] = replace(found[positions[identity]], ended=revision)
+        else:
+            positions[identity] = len(found)
+            began = 0 if before.is_terminating else revision
+            found.append(Deletion(before, began, 0 if is_mark else revision, time_ns))
+    return found[::-1]
+
+
+def choose_deletion(deletions: Sequence[Deletion], current: KubeObject | None) -> Deletion | None:
+    """Return the newest deletion of one name. If an object is back, return its own, to finish that run."""
+    own = [one for one in deletions if current is not None and one.subject.is_same(current)]
+    return next(iter(own or deletions), None)
+
+
+def is_routine(one: KubeObject) -> bool:
+    """Return whether Kubernetes deletes such an object in normal operation."""
+    is_replaced = one.has_controller and one.place.resource in _ROUTINE_IF_CONTROLLED
+    return is_bookkeeping(one) or is_replaced or one.place.resource in _ROUTINE or one.is_finished_job
+
+
+def group_deletions(deletions: Sequence[Deletion]) -> list[Group]:
+    """Attach each deletion to the one that caused it. Both lists have the newest first."""
+    index: defaultdict[Hashable, list[Deletion]] = defaultdict(list)
+    for one in deletions:
+        index[one.subject.place].append(one)
+        if one.subject.uid:
+            index[one.subject.uid].append(one)
+    causes: dict[Deletion, Deletion] = {}
+
+    def first_cause(one: Deletion) -> Deletion:
+        while one in causes:
+            one = causes[one]
+        return one
+
+    for one in reversed(deletions):
+        if (cause := _find_cause(one, index)) and first_cause(cause) is not one:  # owners can form a cycle
+            causes[one] = first_cause(cause)
+    groups = {one: Group(one) for one in deletions if one not in causes}
+    for one in causes:
+        groups[first_cause(one)].others.append(one.subject)
+    return list(groups.values())
+
+
+def _find_cause(one: Deletion, index: Mapping[Hashable, Sequence[Deletion]]) -> Deletion | None:
+    subject = one.subject
+    claims = subject.find("claim_uid") if subject.detail("policy") == "Delete" else []
+    for link in (*holders(subject.place), *(owner.uid for owner in subject.owners), *claims):
+        for cause in index.get(link, ()):
+            # What was created after the end belongs to a restored or new object of that name.
+            if cause.began <= one.revision and (not cause.ended or subject.create_revision <= cause.ended):
+                return cause
+    return None

@@ -1,0 +1,90 @@
+"""What `history` adds for Kubernetes' keys: an object's metadata, and the command that brings it back."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import CompactedError, PermissionDenied
+from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes.suggestions import archive_flags
+from etcdpy.commands.ctl.kube.deletions import is_routine
+from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, guess_layouts
+from etcdpy.commands.ctl.kube.live import Registry
+from etcdpy.commands.ctl.kube.objects import KubeObject, read_managers, recognize
+from etcdpy.commands.ctl.kube.request import kube_command
+from etcdpy.foundation.escaping import printable
+from etcdpy.proto.kv_pb2 import KeyValue
+
+if TYPE_CHECKING:
+    from etcdpy.commands.ctl.history.changes import Change, Findings
+    from etcdpy.commands.ctl.kube.layout import Layout
+
+
+def read_metadata(key: bytes, value: bytes | None) -> dict[str, object]:
+    """Return the JSON fields of an object; none for any other value."""
+    if value is None or (found := recognize(KeyValue(key=key, value=value))) is None:
+        return {}
+    one = found[1]
+    return {
+        **one.json_fields(),
+        "api_version": one.api_version or None,
+        "terminating": one.is_terminating if one.uid else None,
+        "owners": [f"{owner.kind}/{owner.name}" for owner in one.owners],
+        "field_managers": read_managers(value),
+        "encryption_key": one.encryption_key or None,
+    }
+
+
+def metadata_lines(key: bytes, value: bytes | None) -> list[str]:
+    """Return the same for a terminal."""
+    if value is None or (found := recognize(KeyValue(key=key, value=value))) is None:
+        return []
+    one = found[1]
+    name = "/".join(filter(None, one.place[1:]))
+    identity = f"uid {one.uid}" if one.uid else f"encrypted with {one.encryption_key}"
+    lines = {
+        "object": f"{one.api_version} {one.kind} {name}, {identity}, {len(value):,} bytes".lstrip(),
+        "state": "terminating" if one.is_terminating else "",
+        "owners": ", ".join(f"{owner.kind}/{owner.name}" for owner in one.owners),
+        "written by": ", ".join(read_managers(value)),
+    }
+    return [printable(f"{label}: {text}") for label, text in lines.items() if text]
+
+
+def add_advice(history: History, found: Findings) -> None:
+    """Lead to `kube` if the newest change is that of an object. Raises EtcdError."""
+    newest = found.changes[0]
+    if (recognized := _read_subject(history, newest)) is None:
+        return
+    registry, one = Registry(history.client, recognized[0]), recognized[1]
+    source = archive_flags(history.client.options, found.timeline)
+    # Kubernetes deletes one key in each revision, so `rollback` is the undo of anything larger.
+    is_alone = sum(change.count for change in found.changes if change.revision == newest.revision) == 1
+    if one.is_terminating:
+        verb = "is" if newest.is_put else "was"
+        found.notes.append(f"{one.place} {verb} terminating. Kubernetes deletes that version if it returns.")
+    if is_alone and not newest.is_put:
+        found.undelete_command = kube_command(registry, "undelete", *one.place.arguments, *source)
+    if history.selection.is_prefix or (is_routine(one) and not newest.is_put):
+        found.notes += (
+            "These are Kubernetes' objects. To list what was deleted, without Leases and routine changes:",
+            f"  {kube_command(registry, 'deleted', *source)}",
+        )
+
+
+def _read_subject(history: History, change: Change) -> tuple[Layout, KubeObject] | None:
+    """Return the object that a change has written or deleted."""
+    if not (readings := list(guess_layouts(change.key))):
+        return None
+    if (value := change.value if change.is_put else change.previous) is not None:
+        return recognize(KeyValue(key=change.key, value=value))
+    with suppress(CompactedError):
+        revision = change.revision if change.is_put else change.revision - 1
+        pairs = History(history.client, Selection(change.key, is_prefix=False)).pairs(revision)
+        return next(map(recognize, pairs), None)
+    for layout, place in readings:  # without the value, only the neighbours can tell
+        with suppress(PermissionDenied):
+            if Registry(history.client, layout).read_pair(KUBE_SYSTEM) is not None:
+                return layout, KubeObject(place, place.kind_word)
+    return None

@@ -1,0 +1,63 @@
+"""Keeps `rollback` from silently restoring objects that Kubernetes deletes again."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import PermissionDenied
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.plan import WriteKind
+from etcdpy.commands.ctl.changes.problems import Problem
+from etcdpy.commands.ctl.kube.controllers import HOW_TO_STOP, ControllerManager
+from etcdpy.commands.ctl.kube.live import Registry
+from etcdpy.commands.ctl.kube.objects import recognize
+from etcdpy.proto.kv_pb2 import KeyValue
+
+if TYPE_CHECKING:
+    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.client import CommandClient
+    from etcdpy.commands.ctl.kube.layout import Layout
+
+
+class EndangeredObjects:
+    """The objects that a plan would create with owners or with a deletion mark."""
+
+    def __init__(self, client: CommandClient, plan: Plan) -> None:
+        self._client = client
+        self._counts: Counter[str] = Counter()
+        self._layouts: set[Layout] = set()
+        for change in plan.pending():
+            if change.action is not WriteKind.CREATE:
+                continue
+            if (found := recognize(KeyValue(key=change.key, value=change.value))) is None:
+                continue
+            layout, one = found
+            if one.is_terminating or one.owners:
+                self._counts["terminating" if one.is_terminating else "with owners"] += 1
+                self._layouts.add(layout)
+            elif one.encryption_key:
+                self._counts["encrypted, which hides owners"] += 1
+
+    def find_problem(self) -> Problem | None:
+        if not self._counts:
+            return None
+        counts = "; ".join(f"{count:,} {text}" for text, count in self._counts.items())
+        return Problem(
+            "kubernetes",
+            f"this creates Kubernetes objects ({counts}). The controller manager deletes terminating objects "
+            "again, and those whose owner it has seen deleted. Stop it first, and prefer "
+            "`etcdpyctl kube undelete`, which restores the state before a deletion began",
+        )
+
+    def check_stopped(self) -> None:
+        """Raise CommandError if a controller manager is known to run. Raises EtcdError."""
+        for layout in self._layouts:
+            with suppress(PermissionDenied):
+                if ControllerManager(Registry(self._client, layout)).is_running():
+                    raise CommandError(
+                        "the controller manager is running, and its garbage collector would delete objects "
+                        f"between the transactions. {HOW_TO_STOP}. "
+                        "Then use `etcdpyctl kube undelete`, or run this command again"
+                    )

@@ -1,0 +1,98 @@
+"""The kinds of Kubernetes objects, and the names that kubectl accepts for them.
+
+A *resource* is here the part of a key between the prefix and the namespace, such as `services/specs`.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+NAMESPACES: Final = "namespaces"
+CRDS: Final = "apiextensions.k8s.io/customresourcedefinitions"
+CLAIMS: Final = "persistentvolumeclaims"
+VOLUMES: Final = "persistentvolumes"
+SERVICES: Final = "services/specs"
+ENDPOINTS: Final = "services/endpoints"
+SECRETS: Final = "secrets"
+PODS: Final = "pods"
+JOBS: Final = "jobs"
+LEASES: Final = "leases"
+
+# By API group. Short names follow a colon, and a star marks a kind without namespaces.
+# The contents of a namespace are found by their keys, so they need no entry.
+_BUILT_IN: Final = {
+    "": """ConfigMap:cm Endpoints:ep Event:ev LimitRange:limits *Namespace:ns *Node:no *PersistentVolume:pv
+        PersistentVolumeClaim:pvc Pod:po PodTemplate ReplicationController:rc ResourceQuota:quota Secret
+        Service:svc ServiceAccount:sa""",
+    "admissionregistration.k8s.io": """*MutatingAdmissionPolicy *MutatingAdmissionPolicyBinding
+        *MutatingWebhookConfiguration *ValidatingAdmissionPolicy *ValidatingAdmissionPolicyBinding
+        *ValidatingWebhookConfiguration""",
+    "apiextensions.k8s.io": "*CustomResourceDefinition:crd:crds",
+    "apiregistration.k8s.io": "*APIService",
+    "apps": "ControllerRevision DaemonSet:ds Deployment:deploy ReplicaSet:rs StatefulSet:sts",
+    "autoscaling": "HorizontalPodAutoscaler:hpa",
+    "batch": "CronJob:cj Job",
+    "certificates.k8s.io": "*CertificateSigningRequest:csr *ClusterTrustBundle PodCertificateRequest",
+    "coordination.k8s.io": "Lease LeaseCandidate",
+    "discovery.k8s.io": "EndpointSlice",
+    "flowcontrol.apiserver.k8s.io": "*FlowSchema *PriorityLevelConfiguration",
+    "networking.k8s.io": "Ingress:ing *IngressClass *IPAddress:ip NetworkPolicy:netpol *ServiceCIDR",
+    "node.k8s.io": "*RuntimeClass",
+    "policy": "PodDisruptionBudget:pdb",
+    "rbac.authorization.k8s.io": "*ClusterRole *ClusterRoleBinding Role RoleBinding",
+    "resource.k8s.io": "*DeviceClass *DeviceTaintRule ResourceClaim ResourceClaimTemplate *ResourceSlice",
+    "scheduling.k8s.io": "*PriorityClass:pc",
+    "storage.k8s.io": """*CSIDriver *CSINode CSIStorageCapacity *StorageClass:sc *VolumeAttachment
+        *VolumeAttributesClass:vac""",
+    "storagemigration.k8s.io": "*StorageVersionMigration",
+}
+# The built-in kinds that are not stored under their plural.
+_RESOURCES: Final = {
+    "apiservices": "apiregistration.k8s.io/apiservices",
+    "customresourcedefinitions": CRDS,
+    "endpoints": ENDPOINTS,
+    "ingresses": "ingress",
+    "nodes": "minions",
+    "replicationcontrollers": "controllers",
+    "services": SERVICES,
+}
+_VERSION: Final = re.compile(r"^v\d+((alpha|beta)\d+)?(\.|$)")
+
+
+class Kind(NamedTuple):
+    """A built-in kind, or that of a CRD. `words` are its lower-case names on a command line."""
+
+    name: str
+    group: str
+    resource: str
+    is_namespaced: bool
+    words: tuple[str, ...]
+
+
+def find_kinds(text: str, kinds: Iterable[Kind]) -> list[Kind]:
+    """Return the kinds that `NAME`, `NAME.GROUP` or `NAME.VERSION.GROUP` can mean."""
+    word, dot, group = text.lower().partition(".")
+    groups = group, _VERSION.sub("", group)
+    return [one for one in kinds if word in one.words and (not dot or one.group in groups)]
+
+
+def _built_in(group: str, entry: str) -> Kind:
+    name, *short_names = entry.removeprefix("*").split(":")
+    singular = name.lower()
+    if singular.endswith("s"):
+        plural = f"{singular}es" if singular.endswith("ss") else singular
+    else:
+        plural = f"{singular[:-1]}ies" if singular.endswith("y") else f"{singular}s"
+    words = (singular, plural, *short_names)
+    return Kind(name, group, _RESOURCES.get(plural, plural), not entry.startswith("*"), words)
+
+
+# By resource.
+BUILT_IN: Final = {
+    kind.resource: kind
+    for kind in (_built_in(group, entry) for group, entries in _BUILT_IN.items() for entry in entries.split())
+}

@@ -1,0 +1,88 @@
+"""Reads the objects that the cluster has now."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client.errors import CompactedError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.kube import kinds
+from etcdpy.commands.ctl.kube.decision import Live
+from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
+from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, read_object
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.commands.ctl.client import CommandClient
+    from etcdpy.commands.ctl.kube.layout import Layout, Place
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+# A compaction restarts the scan.
+RESTARTS_MAX: Final = 5
+
+
+class Registry:
+    """The keys of one Kubernetes cluster. All methods raise EtcdError.
+
+    Attributes:
+        history: selects all of these keys.
+    """
+
+    def __init__(self, client: CommandClient, layout: Layout) -> None:
+        self.client = client
+        self.layout = layout
+        self.history = History(client, Selection(layout.prefix, is_prefix=True))
+
+    def history_of(self, place: Place) -> History:
+        return History(self.client, Selection(self.layout.key(place), is_prefix=False))
+
+    def read_pair(self, place: Place) -> KeyValue | None:
+        return next(self.history_of(place).pairs(0), None)
+
+    def read(self, place: Place) -> KubeObject | None:
+        pair = self.read_pair(place)
+        return None if pair is None else read_object(place, pair)
+
+    def read_crds(self) -> Iterator[KubeObject]:
+        selection = Selection(self.layout.prefix + f"{kinds.CRDS}/".encode(), is_prefix=True)
+        for pair in History(self.client, selection).pairs(0):
+            if (place := self.layout.place(pair.key)) is not None:
+                yield read_object(place, pair)
+
+    def prefix_hints(self) -> list[str]:
+        """Return a note if no Kubernetes cluster seems to use the prefix."""
+        if self.read_pair(KUBE_SYSTEM) is not None:
+            return []
+        return [
+            f"There is no namespace kube-system under {key_label(self.layout.prefix)}; check --etcd-prefix."
+        ]
+
+    def scan(self, members: Sequence[KubeObject]) -> tuple[int, Live]:
+        """Return the current revision, and the facts at it that decide about these objects."""
+        names = set()
+        for one in members:
+            names.update(one.find("volume", "claim_name"), (owner.name for owner in one.owners))
+        places = {place for one in members for place in (one.place, *one.place.containers)}
+        with Progress("Reading the live objects", in_bytes=False):
+            for _ in range(RESTARTS_MAX):
+                with suppress(CompactedError):
+                    return self._scan(places, names)
+            return self._scan(places, names)
+
+    def _scan(self, places: set[Place], names: set[str]) -> tuple[int, Live]:
+        revision, live = self.history.header().revision, Live()
+        namespaces = {place.namespace for place in places}
+        for pair in self.history.pairs(revision):
+            if (place := self.layout.place(pair.key)) is None:
+                continue
+            live.encryption_keys.setdefault(place.resource, set()).add(encryption_key(pair.value))
+            is_named = place.name in names and (
+                place.namespace in namespaces or place.resource == kinds.CLAIMS
+            )
+            if is_named or place in places or place.resource == kinds.SERVICES:
+                live.objects[place] = read_object(place, pair)
+        return revision, live

@@ -1,0 +1,205 @@
+"""Reads the metadata of a stored object, and the few other fields that `undelete` checks.
+
+Nothing here reads an object's data, labels or annotations, so no output can contain a Secret's data.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import sys
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.commands.ctl.kube import kinds
+from etcdpy.commands.ctl.kube.documents import CBOR_MAGIC, Document, Malformed, decode_value
+from etcdpy.commands.ctl.kube.layout import Layout, Place, guess_layouts
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from etcdpy.commands.ctl.kube.documents import Field
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+# The provider, its version, and the name of the key or of the KMS plugin.
+_ENCRYPTED: Final = re.compile(rb"k8s:enc:(\w+:v\d+:[^:]{1,253}):")
+_METADATA: Final = ("metadata", 1)
+_SPEC: Final = ("spec", 2)
+_STATUS: Final = ("status", 3)
+# For each resource, the paths of its further fields. The numbers are those of Kubernetes' generated.proto.
+DETAILS: Final[Mapping[str, Mapping[str, tuple[Field, ...]]]] = {
+    kinds.SERVICES: {
+        "address": (_SPEC, ("clusterIP", 3)),
+        "addresses": (_SPEC, ("clusterIPs", 18)),
+        "node_ports": (_SPEC, ("ports", 1), ("nodePort", 5)),
+        "health_port": (_SPEC, ("healthCheckNodePort", 12)),
+    },
+    kinds.CLAIMS: {"volume": (_SPEC, ("volumeName", 3))},
+    kinds.VOLUMES: {
+        "claim_name": (_SPEC, ("claimRef", 4), ("name", 3)),
+        "claim_uid": (_SPEC, ("claimRef", 4), ("uid", 4)),
+        "policy": (_SPEC, ("persistentVolumeReclaimPolicy", 5)),
+        "phase": (_STATUS, ("phase", 1)),
+    },
+    kinds.JOBS: {
+        "conditions": (_STATUS, ("conditions", 1), ("type", 1)),
+        "statuses": (_STATUS, ("conditions", 1), ("status", 2)),
+    },
+    kinds.LEASES: {
+        "holder": (_SPEC, ("holderIdentity", 1)),
+        "seconds": (_SPEC, ("leaseDurationSeconds", 2)),
+    },
+    kinds.CRDS: {
+        "singular": (_SPEC, ("names", 3), ("singular", 2)),
+        "short_names": (_SPEC, ("names", 3), ("shortNames", 3)),
+        "kind": (_SPEC, ("names", 3), ("kind", 4)),
+        "scope": (_SPEC, ("scope", 4)),
+        "versions": (_SPEC, ("versions", 7), ("name", 1)),
+    },
+}
+
+
+class Owner(NamedTuple):
+    """An entry of `ownerReferences`."""
+
+    kind: str
+    name: str
+    uid: str
+    is_controller: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class KubeObject:
+    """What is known about a stored object. An encrypted or malformed one has no uid.
+
+    Attributes:
+        is_terminating: it has the deletion mark, `deletionTimestamp`.
+        encryption_key: the provider and the key's name; empty if the value is not encrypted.
+        digest: identifies the bytes of a value without a uid.
+        details: pairs of a name in `DETAILS` and one of its values.
+    """
+
+    place: Place
+    kind: str
+    uid: str = ""
+    api_version: str = ""
+    owners: tuple[Owner, ...] = ()
+    is_terminating: bool = False
+    is_leased: bool = False
+    create_revision: int = 0
+    encryption_key: str = ""
+    digest: bytes = b""
+    details: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def is_malformed(self) -> bool:
+        return not (self.uid or self.encryption_key)
+
+    @property
+    def has_controller(self) -> bool:
+        return any(owner.is_controller for owner in self.owners)
+
+    @property
+    def is_finished_job(self) -> bool:
+        conditions = zip(self.find("conditions"), self.find("statuses"), strict=False)
+        return not {("Complete", "True"), ("Failed", "True")}.isdisjoint(conditions)
+
+    def find(self, *names: str) -> list[str]:
+        """Return the values of these details."""
+        return [value for name, value in self.details if name in names]
+
+    def detail(self, name: str) -> str:
+        return next(iter(self.find(name)), "")
+
+    def is_same(self, other: KubeObject) -> bool:
+        """Return whether two values of one key are versions of one object."""
+        if self.uid and other.uid:
+            return self.uid == other.uid
+        return self.digest == other.digest or 0 < self.create_revision == other.create_revision
+
+    def json_fields(self) -> dict[str, object]:
+        _, namespace, name = self.place
+        return {"kind": self.kind, "namespace": namespace or None, "name": name, "uid": self.uid or None}
+
+
+def read_object(place: Place, pair: KeyValue) -> KubeObject:
+    """Return the object in any value."""
+    value = pair.value
+    if not (key_name := encryption_key(value)):
+        with suppress(Malformed):
+            return _decode(place, pair)
+    return KubeObject(
+        place,
+        kinds.BUILT_IN[place.resource].name if place.resource in kinds.BUILT_IN else place.kind_word,
+        is_leased=bool(pair.lease),
+        create_revision=pair.create_revision,
+        encryption_key=key_name,
+        digest=hashlib.sha256(value).digest(),
+    )
+
+
+def recognize(pair: KeyValue) -> tuple[Layout, KubeObject] | None:
+    """Return the object under an unknown prefix, or None unless both key and value are Kubernetes'."""
+    if not pair.value.startswith((b"k8s", b"{", CBOR_MAGIC)):
+        return None
+    for layout, place in guess_layouts(pair.key):
+        found = read_object(place, pair)
+        if place.crd:
+            fits = found.api_version.partition("/")[0] == place.resource.partition("/")[0]
+        else:
+            fits = found.kind == kinds.BUILT_IN[place.resource].name
+        if found.encryption_key or (found.uid and fits):
+            return layout, found
+    return None
+
+
+def encryption_key(value: bytes) -> str:
+    """Return a text such as `aescbc:v1:key1`, or "" if the value is not encrypted."""
+    found = _ENCRYPTED.match(value)
+    return found[1].decode(errors="replace") if found else ""
+
+
+def read_managers(value: bytes) -> list[str]:
+    """Return the names of the field managers, the most recent writer first."""
+
+    def time_of(entry: Document) -> tuple[int, str]:
+        return entry.child(("time", 4)).number(("seconds", 1)), entry.text(("time", 4))
+
+    with suppress(Malformed):
+        entries = decode_value(value)[2].child(_METADATA).children(("managedFields", 17))
+        newest = sorted(entries, key=time_of, reverse=True)
+        return list(dict.fromkeys(one.text(("manager", 1)) for one in newest))
+    return []
+
+
+def _decode(place: Place, pair: KeyValue) -> KubeObject:
+    api_version, kind, body = decode_value(pair.value)
+    metadata = body.child(_METADATA)
+    uid = metadata.text(("uid", 5))
+    if not (kind and uid):
+        raise Malformed
+    paths = DETAILS.get(place.resource, {})
+    return KubeObject(
+        place,
+        sys.intern(kind),
+        uid,
+        sys.intern(api_version),
+        tuple(map(_read_owner, metadata.children(("ownerReferences", 13)))),
+        is_terminating=bool(metadata.values(("deletionTimestamp", 9))),
+        is_leased=bool(pair.lease),
+        create_revision=pair.create_revision,
+        details=tuple((name, text) for name, path in paths.items() for text in _follow(body, path)),
+    )
+
+
+def _read_owner(entry: Document) -> Owner:
+    kind, name, uid = (sys.intern(entry.text(field)) for field in (("kind", 1), ("name", 3), ("uid", 4)))
+    return Owner(kind, name, uid, bool(entry.number(("controller", 6))))
+
+
+def _follow(document: Document, path: tuple[Field, ...]) -> list[str]:
+    """Return the texts and numbers at a path. Protobuf stores unset ones as "" and 0, which are dropped."""
+    if len(path) > 1:
+        return [text for child in document.children(path[0]) for text in _follow(child, path[1:])]
+    return [str(one) for one in (*document.texts(path[0]), document.number(path[0])) if one]

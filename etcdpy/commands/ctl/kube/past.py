@@ -1,0 +1,198 @@
+"""Finds the moment before a deletion, and copies the objects of that moment.
+
+The values go into a private temporary database, so that no later compaction can remove them.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client.errors import CompactedError
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING
+from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion
+from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
+from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
+from etcdpy.commands.ctl.kube.search import DeletionSearch
+from etcdpy.commands.ctl.kube.selection import select, why_never_restored
+from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.commands.ctl.history.changes import Findings
+    from etcdpy.commands.ctl.kube.layout import Place
+    from etcdpy.commands.ctl.kube.live import Registry
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+KEEP_HISTORY: Final = (
+    "The API server compacts the history within minutes. `etcdpyctl snapshot save FILE` keeps it for "
+    "--from-snapshot"
+)
+OTHER_DELETIONS_MAX: Final = 5
+
+
+class Past:
+    """One object at the moment before its deletion. `load` sets the attributes.
+
+    Attributes:
+        members: the root and all that belongs to it, in the order of writing.
+        revision: the moment.
+        deleted_at: the revision at which the deletion began; 0 for the newest state of a snapshot.
+        source: `history`, `backup` or `snapshot`.
+    """
+
+    root: KubeObject
+
+    def __init__(self, registry: Registry, place: Place) -> None:
+        self._registry = registry
+        self._options = registry.client.options
+        self._place = place
+        self._objects: dict[Place, KubeObject] = {}
+        self._values = sqlite3.connect("")
+        self._values.executescript("PRAGMA journal_mode = OFF; CREATE TABLE pairs (key UNIQUE, value)")
+        self.members: list[KubeObject] = []
+        self.revision = 0
+        self.deleted_at = self._options.number("deleted-at")
+        self.source = next(
+            (one for one in ("backup", "snapshot") if f"from-{one}" in self._options.given), "history"
+        )
+        self.timeline = ""
+        self.notes: list[str] = []
+
+    def close(self) -> None:
+        self._values.close()
+
+    def load(self) -> None:
+        """Read the source that the flags name. Raises CommandError, EtcdError or sqlite3.Error."""
+        current = self._registry.read(self._place)
+        if current is not None and current.is_terminating:
+            advice = f". {KEEP_HISTORY}" if self.source == "history" else ""
+            raise CommandError(f"cannot undelete {self._place}: {STILL_TERMINATING}{advice}")
+        if self.source == "snapshot":
+            self._load_snapshot()
+        else:
+            self._find_moment(current)
+            self._load_revision()
+        if self._place not in self._objects:
+            raise CommandError(f"{self._place} did not exist at revision {self.revision}; see `kube deleted`")
+        self.root = self._objects[self._place]
+        self.members = select(self.root, self._objects.values())
+        self._objects.clear()
+
+    def value(self, key: bytes) -> bytes:
+        return bytes(self._values.execute("SELECT value FROM pairs WHERE key = ?", (key,)).fetchone()[0])
+
+    def _find_moment(self, current: KubeObject | None) -> None:
+        history = self._registry.history_of(self._place)
+        history.check_past("deleted-at", self.deleted_at)
+        search = DeletionSearch(history, self._registry.layout)
+        found = search.run(lambda deletions: bool(self.deleted_at or (deletions and deletions[0].began)))
+        self.timeline, deletions = found.timeline, search.deletions()
+        self.notes += found.notes
+        if self.deleted_at:
+            ending = (one.revision for one in deletions if one.ended == self.deleted_at)
+            self.deleted_at = next(ending, self.deleted_at)
+        else:
+            self.deleted_at = self._choose(deletions, current, found)
+        self.revision = self.deleted_at - 1
+        if others := [str(one.began) for one in deletions if one.began not in (0, self.deleted_at)]:
+            revisions = ", ".join(others[:OTHER_DELETIONS_MAX])
+            self.notes.append(f"This name was also deleted at revision {revisions}; --deleted-at chooses.")
+
+    def _choose(self, deletions: Sequence[Deletion], current: KubeObject | None, found: Findings) -> int:
+        chosen, place = choose_deletion(deletions, current), self._place
+        if chosen is None:
+            problem = f"the {self.source} has no deletion of {place} after revision {found.begins_after}."
+            if current is not None:
+                problem += " It exists, but nothing shows whether all that belonged to it does."
+            advice = f"`kube deleted` lists what it has. For what is compacted, {self._other_sources()}"
+            raise CommandError(" ".join([problem, *self.notes, *self._registry.prefix_hints(), advice]))
+        if not chosen.began:
+            raise CommandError(
+                f"the {self.source} has {place} only as terminating: the revision before its deletion mark "
+                f"is compacted; {self._other_sources()}"
+            )
+        if place.is_container and chosen.subject.encryption_key:
+            raise CommandError(
+                f"{place} is encrypted, which hides its deletion mark. Pass the revision of the put that set "
+                "the mark as --deleted-at (`history` lists the puts), or pass --from-snapshot"
+            )
+        return chosen.began
+
+    def _other_sources(self) -> str:
+        return "pass --from-snapshot" if self.timeline else "pass --from-backup or --from-snapshot"
+
+    def _load_revision(self) -> None:
+        history = self._registry.history
+        try:
+            with Progress("Reading the old objects", in_bytes=False):
+                self._copy(history.pairs(self.revision))
+        except CompactedError:
+            if not self.timeline:
+                raise CommandError(
+                    f"revision {self.revision} is compacted; {self._other_sources()}"
+                ) from None
+            from etcdpy.commands.ctl.kube.archive import read_archived
+
+            with closing(read_archived(history, self.timeline, self.revision)) as pairs:
+                self._copy(pairs)
+
+    def _load_snapshot(self) -> None:
+        if not is_unix():
+            raise CommandError(NEEDS_UNIX.format("--from-snapshot"))
+        from etcdpy.commands.ctl.kube.snapshot import open_snapshot
+
+        path, needs_digest = (
+            Path(self._options.text("from-snapshot")),
+            not self._options.is_set("skip-hash-check"),
+        )
+        moment = self.deleted_at - 1 if self.deleted_at else None
+        with (
+            open_snapshot(path, self._registry.layout, needs_digest=needs_digest) as snapshot,
+            Progress("Reading the snapshot", in_bytes=False),
+        ):
+            self._copy(snapshot.pairs(moment))
+            self._check_cluster()
+            root = self._objects.get(self._place)
+            if root is None or root.is_terminating:
+                problem = f"{self._place} is {'not' if root is None else 'terminating'} in the snapshot."
+                advice = "Take one from before the deletion"
+                if deletions := snapshot.deletions(self._place):
+                    advice = f"The snapshot's history has it: pass --deleted-at={deletions[0].began}"
+                raise CommandError(" ".join([problem, *self._registry.prefix_hints(), advice]))
+        self.revision = moment or snapshot.revision
+        if moment is None:
+            self.notes.append(
+                "Warning: a snapshot has its own state. Later changes are missing, "
+                "and objects that were deleted on purpose since then return too."
+            )
+
+    def _check_cluster(self) -> None:
+        old, new = self._objects.get(KUBE_SYSTEM), self._registry.read(KUBE_SYSTEM)
+        if old is not None and new is not None and old.is_same(new):
+            return
+        if not (old and new and old.uid and new.uid):
+            self.notes.append("Warning: no uid of kube-system confirms that the snapshot is this cluster's.")
+            return
+        text = f"the snapshot is of another cluster: its kube-system has uid {old.uid}, not {new.uid}"
+        if not self._options.is_set("allow-other-cluster"):
+            raise CommandError(f"{text}. --allow-other-cluster uses it anyway")
+        self.notes.append(f"Warning: {text}. Encryption keys with equal names may differ.")
+
+    def _copy(self, pairs: Iterable[KeyValue]) -> None:
+        namespace = self._place.namespace
+        for pair in pairs:
+            place = self._registry.layout.place(pair.key)
+            # An object in a namespace has all its dependents there. Any other can own a namespace or a CRD.
+            if place is None or (namespace and place.namespace != namespace and place != KUBE_SYSTEM):
+                continue
+            if place.resource == "events" and place != self._place:
+                continue
+            one = self._objects[place] = read_object(place, pair)
+            if not why_never_restored(one):
+                self._values.execute("INSERT OR IGNORE INTO pairs VALUES (?, ?)", (pair.key, pair.value))

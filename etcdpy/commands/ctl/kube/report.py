@@ -1,0 +1,139 @@
+"""The wording of the preview and the result of `kube undelete`."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.commandline.table import columns_text
+from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.report import PlanReport, count_text
+from etcdpy.commands.ctl.changes.suggestions import archive_flags
+from etcdpy.commands.ctl.kube.request import kube_command
+from etcdpy.commands.ctl.kube.selection import needs_stop
+from etcdpy.foundation.escaping import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.kube.decision import Decision
+    from etcdpy.commands.ctl.kube.live import Registry
+    from etcdpy.commands.ctl.kube.past import Past
+
+# Maximum number of names in the row of a kind. The JSON has all keys.
+NAMES_MAX: Final = 3
+_REPEATED_FLAGS: Final = (
+    "skip-hash-check",
+    "allow-other-cluster",
+    "allow-unreadable",
+    "controller-manager-stopped",
+    "yes",
+)
+
+
+class UndeleteReport(PlanReport):
+    """Prints the output of one run.
+
+    Attributes:
+        command: the command line that resumes it.
+        needs_stop: whether it writes objects that the controller manager must not see one by one.
+    """
+
+    done = "Restored"
+    incomplete = "The undelete is incomplete"
+    restart_advice = (
+        "run the command again before the controllers start, with --from-backup or --from-snapshot"
+    )
+    is_revertible = False  # Kubernetes writes between the transactions, and a revert would undo that too
+
+    def __init__(self, registry: Registry, plan: Plan, baseline: int, past: Past, decision: Decision) -> None:
+        self.command = _resuming_command(registry, past)
+        self.needs_stop = bool(decision.create) and needs_stop(past.members)
+        advice = "Finish it before the controller manager starts" if self.needs_stop else "Continue with"
+        super().__init__(registry.history, plan, baseline, f"{advice}:\n  {self.command}")
+        self._past = past
+        self._decision = decision
+
+    def find_conflict(self) -> CommandError | None:
+        if modified := self.plan.count(KeyState.MODIFIED):
+            text = f"others have created or deleted {count_text(modified, 'object')} meanwhile"
+            return CommandError(f"{text}; pause the operators. {self.incomplete}. {self.resume_advice}")
+        if failures := [one for one in self._decision.left_out if one.is_failure]:
+            first = (
+                f"{'' if len(failures) == 1 else 'such as '}{failures[0].subject.place}: {failures[0].text}"
+            )
+            return CommandError(f"left out {count_text(len(failures), 'object')}, {printable(first)}")
+        return None
+
+    def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
+        restored, planned = self.plan.count(KeyState.RESTORED), len(self._decision.create)
+        share = "" if restored == planned else f"{restored:,} of "
+        where = f", up to revision {max(revisions)}" if revisions else ""
+        yield f"{self.done}: {share}{count_text(planned, 'object')}{where}."
+        if self.needs_stop and restored == planned:
+            when = "When you have dealt with what was left out," if self.find_conflict() else "Now"
+            yield f"{when} start the controller manager on each node, and then the operators."
+
+    def _list_writes(self, keys_max: int | None) -> None:
+        names = defaultdict(list)
+        for one in self._decision.create:
+            names[one.kind].append(one.place.name)
+        rows = [(printable(kind), f"{len(found):,}", _names_text(found)) for kind, found in names.items()]
+        if rows:
+            self.say(columns_text(("kind", "create", "names"), rows))
+        left_out = sorted(self._decision.left_out, key=lambda one: not one.is_failure)
+        self._say_all(
+            printable(f"Left out: {one.subject.place}: {one.text}.") + "\n" for one in left_out[:keys_max]
+        )
+        if keys_max is not None and len(left_out) > keys_max:
+            self.say(f"Left out: {len(left_out) - keys_max:,} more, which --dry-run lists.\n")
+
+    def _headlines(self, _work: str) -> Iterator[str]:
+        past, decision = self._past, self._decision
+        yield from map(printable, (*past.notes, *decision.notes))
+        yield printable(
+            f"{past.root.place} at revision {past.revision} of the {past.source}: {len(decision.create):,} "
+            f"to create, {decision.present:,} already there, {len(decision.left_out):,} left out."
+        )
+        if self.needs_stop:
+            yield "The controller manager must be stopped while this writes. Pause the operators too."
+        elif not decision.create:
+            yield "Nothing else can be restored." if decision.left_out else "All is there."
+
+    def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
+        past, decision = self._past, self._decision
+        return {
+            "status": status,
+            "object": past.root.json_fields(),
+            "source": past.source,
+            "to_revision": past.revision,
+            "deleted_at": past.deleted_at or None,
+            "timeline": past.timeline or None,
+            "needs_stop": self.needs_stop,
+            "kinds": dict(Counter(one.kind for one in decision.create)),
+            "present": decision.present,
+            "left_out": [
+                {**one.subject.json_fields(), "reason": one.reason, "text": one.text}
+                for one in decision.left_out
+            ],
+            **counts,
+            "command": self.command,
+            "notes": [*past.notes, *decision.notes],
+        }
+
+
+def _names_text(names: list[str]) -> str:
+    return printable(", ".join(names[:NAMES_MAX])) + (", ..." if len(names) > NAMES_MAX else "")
+
+
+def _resuming_command(registry: Registry, past: Past) -> str:
+    options = registry.client.options
+    flags = archive_flags(options, past.timeline)
+    if past.source == "snapshot":
+        flags.append(f"--from-snapshot={options.text('from-snapshot')}")
+    if past.deleted_at:
+        flags.append(f"--deleted-at={past.deleted_at}")
+    flags += (f"--{name}" for name in _REPEATED_FLAGS if options.is_set(name))
+    return kube_command(registry, "undelete", *past.root.place.arguments, *flags)

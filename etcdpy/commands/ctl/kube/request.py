@@ -1,0 +1,83 @@
+"""Validates the command lines of `kube`, and builds those that the output suggests."""
+
+from __future__ import annotations
+
+import posixpath
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
+from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
+from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
+from etcdpy.foundation.text_input import text_bytes, unwrap
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.kube.live import Registry
+    from etcdpy.commands.ctl.kube.objects import KubeObject
+
+
+def parse_layout(options: Options) -> Layout:
+    """Check the flags of both commands, and clean `--etcd-prefix` as the API server does."""
+    check_problems(archive_problems(options, "since"))
+    check_problems([("/" in options.text("namespace"), "--namespace cannot contain a slash")])
+    path = posixpath.normpath("/" + unwrap(options.text("etcd-prefix")).lstrip("/"))
+    return Layout(text_bytes(path.rstrip("/") + "/"))
+
+
+def parse_object(arguments: Sequence[str], options: Options) -> tuple[str, str]:
+    """Check the command line of `undelete`, and return the kind and the name. Raises CommandError."""
+    given, words = options.given, "/".join(arguments).split("/")
+    problems = (
+        (len(words) != 2 or not all(words), "kube undelete needs one KIND/NAME, such as namespace/shop"),
+        (
+            "from-backup" in given and "from-snapshot" in given,
+            "--from-backup and --from-snapshot cannot be set at the same time",
+        ),
+        ("from-snapshot" in given and not options.text("from-snapshot"), "--from-snapshot is empty"),
+        ("deleted-at" in given and options.number("deleted-at") < 2, "--deleted-at must be 2 or higher"),
+        *(
+            (name in given and "from-snapshot" not in given, f"--{name} needs --from-snapshot")
+            for name in ("skip-hash-check", "allow-other-cluster")
+        ),
+    )
+    check_problems(problems)
+    return words[0], words[1]
+
+
+def find_place(word: str, name: str, namespace: str, crds: Iterable[KubeObject]) -> Place:
+    """Resolve a kind as kubectl does, which prefers built-in ones. Raises CommandError."""
+    custom = (_custom_kind(crd, namespace) for crd in crds)
+    found = find_kinds(word, BUILT_IN.values()) or find_kinds(word, custom)
+    if not found:
+        raise CommandError(
+            f'unknown kind "{word}": it is not built in, and no CRD defines it. '
+            "If its CRD is gone, undelete crd/PLURAL.GROUP, which `kube deleted` lists",
+            EXIT_BAD_ARGUMENTS,
+        )
+    kind, choices = found[0], " or ".join(f"{one.words[0]}.{one.group}" for one in found)
+    problems = (
+        (len(found) > 1, f'the kind "{word}" is ambiguous; write {choices}'),
+        (kind.is_namespaced and not namespace, f"each {kind.name} is in a namespace; name it with -n"),
+    )
+    check_problems(problems)
+    return Place(kind.resource, namespace if kind.is_namespaced else "", name)
+
+
+def kube_command(registry: Registry, command: str, *words: str) -> str:
+    """Return a shell command for the same cluster and prefix."""
+    if (prefix := registry.layout.prefix) != DEFAULT_PREFIX:
+        words = (*words, f"--etcd-prefix={prefix.decode(errors='surrogateescape')}")
+    return cluster_command(registry.client.options, "kube", Selection(command.encode(), False), *words)
+
+
+def _custom_kind(crd: KubeObject, namespace: str) -> Kind:
+    plural, _, group = crd.place.name.partition(".")
+    words = (plural, *map(str.lower, crd.find("kind", "singular", "short_names")))
+    scope = crd.detail("scope")  # empty if the CRD is encrypted
+    is_namespaced = scope == "Namespaced" if scope else bool(namespace)
+    return Kind(crd.detail("kind") or plural, group, f"{group}/{plural}", is_namespaced, words)

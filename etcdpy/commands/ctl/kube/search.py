@@ -1,0 +1,81 @@
+"""Finds the deletions of Kubernetes objects, with the searches of `history`."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError
+from etcdpy.commands.ctl.history.changes import Findings
+from etcdpy.commands.ctl.history.cluster import UNCONFIRMED, ClusterChanges
+from etcdpy.commands.ctl.history.report import gap_text
+from etcdpy.commands.ctl.kube.deletions import Deletion, Step, pair_steps, read_step
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.kube.layout import Layout, Place
+    from etcdpy.proto.kv_pb2 import Event, KeyValue
+
+
+class DeletionSearch(ClusterChanges):
+    """Collects the steps of deletions instead of rows.
+
+    Args:
+        with_events: also collect the deletions of Events, which outnumber all others.
+
+    Attributes:
+        since_ns: the time of `--since`, after `run`. Older steps are kept, because they explain later ones.
+    """
+
+    def __init__(self, history: History, layout: Layout, *, with_events: bool = True) -> None:
+        super().__init__(history, with_values=False)
+        self.since_ns = 0
+        self._layout = layout
+        self._with_events = with_events
+        self._steps: dict[tuple[int, Place], Step] = {}  # a repeated search finds a step again
+
+    def run(self, is_enough: Callable[[list[Deletion]], bool]) -> Findings:
+        """Search the source that the flags name. In an archive, go back until the deletions are enough."""
+        if "from-backup" not in self._history.client.options.given:
+            return self.read(1)
+        from etcdpy.commands.ctl.kube.archive import search_deletions
+
+        found = search_deletions(self._history, self, is_enough)
+        found.notes += (gap_text(gap) for gap in found.gaps if gap.is_missing)
+        return found
+
+    def deletions(self) -> list[Deletion]:
+        """Return what was found so far, newest first."""
+        return pair_steps(self._steps.values())
+
+    def find_step(self, written: KeyValue, read_previous: Callable[[], KeyValue]) -> Step | None:
+        place = self._layout.place(written.key)
+        if place is None or (place.resource == "events" and not self._with_events):
+            return None
+        return read_step(place, written, read_previous)
+
+    def add(self, steps: Iterable[Step | None]) -> None:
+        self._steps.update(((step.revision, step.before.place), step) for step in steps if step is not None)
+
+    def _search(self, _limit: int, after: int, last: int | None) -> Findings:
+        after = max(after, self._history.oldest_revision())
+        last = self._history.header().revision if last is None else last
+        if after >= last:
+            return Findings(last, last)
+        start, end = self._selection.start, self._selection.end
+        request = pb.WatchCreateRequest(
+            key=start, range_end=end, start_revision=after + 1, prev_kv=True, fragment=True
+        )
+        with closing(self._events.read([request], last)) as events:
+            self.add(self.find_step(event.kv, partial(_previous, event)) for event in events)
+        return Findings(last, after, notes=[] if self._events.is_confirmed else [UNCONFIRMED])
+
+
+def _previous(event: Event) -> KeyValue:
+    if not event.HasField("prev_kv"):  # a compaction has overtaken the watch
+        raise CompactedError(TEXT_COMPACTED, Code.OUT_OF_RANGE)
+    return event.prev_kv

@@ -1,0 +1,113 @@
+"""Pure functions that say what belongs to an object, and in which order it is written."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.ctl.kube import kinds
+
+if TYPE_CHECKING:
+    from collections.abc import Hashable, Iterable, Sequence
+
+    from etcdpy.commands.ctl.kube.layout import Place
+    from etcdpy.commands.ctl.kube.objects import KubeObject
+
+# Events, and the API server's own allocations.
+_BOOKKEEPING: Final = ("events", "ranges", "ipaddresses")
+# Policies and what pods refer to come before workloads. Other built-in resources have rank 3.
+_RANKS: Final = {
+    kinds.CRDS: 0,
+    kinds.NAMESPACES: 1,
+    **dict.fromkeys(("networkpolicies", "serviceaccounts", "configmaps", kinds.SECRETS), 2),
+}
+
+
+def is_bookkeeping(one: KubeObject) -> bool:
+    return one.is_leased or one.place.resource in _BOOKKEEPING
+
+
+def why_never_restored(one: KubeObject) -> str:
+    """Return why an object is left out in silence, or ""."""
+    if is_bookkeeping(one):
+        return "Events, leased keys and the API server's allocations are not restored"
+    if one.is_terminating:
+        return "it was terminating already"
+    if one.place.resource == kinds.PODS and one.has_controller:
+        return "its controller makes a new pod"
+    return ""
+
+
+def handle(one: KubeObject) -> Hashable:
+    """Return what an owner reference finds an object by: its uid, or its name if the uid is encrypted."""
+    # The key of a custom object has only the plural of its kind.
+    return one.uid or ("" if one.place.crd else one.kind, one.place.namespace, one.place.name)
+
+
+def owner_handles(one: KubeObject) -> list[Hashable]:
+    """Return each `handle` that an owner of the object can have."""
+    handles: list[Hashable] = []
+    for owner in one.owners:
+        handles.append(owner.uid)
+        handles += (
+            (kind, scope, owner.name) for kind in (owner.kind, "") for scope in (one.place.namespace, "")
+        )
+    return handles
+
+
+def holders(place: Place) -> list[Place]:
+    """Return the objects whose deletion takes this one along without an owner reference."""
+    service = [place._replace(resource=kinds.SERVICES)] if place.resource == kinds.ENDPOINTS else []
+    return [*place.containers, *service]
+
+
+def select(root: KubeObject, objects: Iterable[KubeObject]) -> list[KubeObject]:
+    """Return the root with its contents and all dependents, in the order of writing."""
+    below: defaultdict[Hashable, list[KubeObject]] = defaultdict(list)
+    for one in objects:
+        for link in (*owner_handles(one), *holders(one.place)):
+            below[link].append(one)
+    members, waiting = {root.place: root}, [root]
+    while waiting:
+        parent = waiting.pop()
+        for one in (*below.pop(handle(parent), ()), *below.pop(parent.place, ())):
+            if one.place not in members:
+                members[one.place] = one
+                waiting.append(one)
+    return order(list(members.values()))
+
+
+def order(objects: Sequence[KubeObject]) -> list[KubeObject]:
+    """Put CRDs and namespaces first, and custom objects last. Otherwise owners precede their dependents."""
+    dependents: defaultdict[str, list[KubeObject]] = defaultdict(list)
+    uids = {one.uid for one in objects}
+    unplaced_owners = {one.place: {owner.uid for owner in one.owners} & uids for one in objects}
+    for one in objects:
+        for uid in unplaced_owners[one.place]:
+            dependents[uid].append(one)
+    placed = [one for one in objects if not unplaced_owners[one.place]]
+    depths = {one.place: 0 for one in placed}
+    for parent in placed:  # the list grows
+        for one in dependents.pop(parent.uid, ()):
+            unplaced_owners[one.place].remove(parent.uid)
+            if not unplaced_owners[one.place]:
+                depths[one.place] = depths[parent.place] + 1
+                placed.append(one)
+
+    def position(one: KubeObject) -> tuple[int, int, int, Place]:
+        rank = _RANKS.get(one.place.resource, 3)
+        stage = 3 if one.place.crd else min(rank, 2)
+        return stage, depths.get(one.place, len(objects)), rank, one.place  # a cycle has no depth
+
+    return sorted(objects, key=position)
+
+
+def needs_stop(members: Sequence[KubeObject]) -> bool:
+    """Return whether the controller manager must be stopped while any of these objects is written.
+
+    Dependents count even if they are left out: the garbage collector remembers their owner's uid as deleted,
+    and would delete their successors.
+    """
+    first = members[0]
+    is_watched = first.place.resource in (kinds.NAMESPACES, kinds.CLAIMS, kinds.VOLUMES)
+    return len(members) > 1 or bool(first.owners) or is_watched

@@ -1,0 +1,159 @@
+"""Runs the steps of `kube undelete`: read, decide, preview, confirm, wait for the stop, and write."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import EtcdError
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes import steps
+from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE
+from etcdpy.commands.ctl.changes.plan import Plan
+from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+from etcdpy.commands.ctl.changes.report import count_text
+from etcdpy.commands.ctl.changes.writer import PlanWriter
+from etcdpy.commands.ctl.kube.controllers import LEASE, ControllerManager
+from etcdpy.commands.ctl.kube.decision import Decision, decide
+from etcdpy.commands.ctl.kube.deletions import is_routine
+from etcdpy.commands.ctl.kube.live import Registry
+from etcdpy.commands.ctl.kube.objects import read_object
+from etcdpy.commands.ctl.kube.past import KEEP_HISTORY, Past
+from etcdpy.commands.ctl.kube.report import UndeleteReport
+from etcdpy.commands.ctl.kube.request import find_place, parse_layout, parse_object
+from etcdpy.commands.ctl.kube.search import DeletionSearch
+from etcdpy.foundation.escaping import printable
+from etcdpy.proto.kv_pb2 import Event, KeyValue
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.kube.layout import Layout
+
+
+def undelete(arguments: Sequence[str], options: Options) -> None:
+    """Create a deleted object again, with all that belonged to it."""
+    (kind, name), layout = parse_object(arguments, options), parse_layout(options)
+    with closing(steps.open_writing_client(options)) as client:
+        registry = Registry(client, layout)
+        try:
+            place = find_place(kind, name, options.text("namespace"), registry.read_crds())
+            manager = ControllerManager(registry)
+            with closing(Past(registry, place)) as past:
+                with steps.before_writing():
+                    past.load()
+                _run(registry, past, manager, options)
+        except (EtcdError, sqlite3.Error) as error:
+            text = steps.error_text(error, UndeleteReport.restart_advice)
+            raise CommandError(f"{text}. {steps.UNCHANGED}") from error
+
+
+def _run(registry: Registry, past: Past, manager: ControllerManager, options: Options) -> None:
+    """Decide again after each wait, because Kubernetes may have taken or deleted more in the meantime."""
+    shown, is_stopped = None, False
+    problems = []
+    while True:
+        baseline, decision = _decide(registry, past, options)
+        with _planned(registry, past, decision, baseline) as (plan, watch):
+            report = UndeleteReport(registry, plan, baseline, past, decision)
+            is_new = shown is None or (decision.create, decision.left_out) != (shown.create, shown.left_out)
+            if is_new:
+                if shown is not None:
+                    report.say("The cluster has changed since that preview.\n")
+                steps.preview(registry.history, watch, report, options, is_one_by_one=True)
+                shown, problems = decision, report.problems
+            report.problems = problems
+            if options.is_set("dry-run"):
+                return _end_dry_run(watch, report, len(decision.create))
+            must_ask = is_new and bool(decision.create) and not options.is_set("yes")
+            must_wait = report.needs_stop and (not is_stopped or manager.was_renewed())
+            if not (must_ask or must_wait):
+                return _write(plan, watch, report, len(decision.create))
+        if must_ask:
+            steps.ask()
+        if must_wait:
+            advice = "Then run this command again" + (f". {KEEP_HISTORY}" if past.source == "history" else "")
+            with steps.before_writing():
+                manager.require_stopped(advice)
+            is_stopped = True
+
+
+def _decide(registry: Registry, past: Past, options: Options) -> tuple[int, Decision]:
+    baseline, live = registry.scan(past.members)
+    decision = decide(past.root, past.members, live, allows_unreadable=options.is_set("allow-unreadable"))
+    if decision.refusal is not None:
+        text = f"cannot undelete {past.root.place}: {decision.refusal.text}."
+        raise CommandError(printable(" ".join([text, steps.UNCHANGED])))
+    current = live.objects.get(past.root.place)
+    if decision.create and current is not None and current.create_revision != past.root.create_revision:
+        _note_second_deletions(registry, decision, current.create_revision)
+    return baseline, decision
+
+
+def _note_second_deletions(registry: Registry, decision: Decision, returned_at: int) -> None:
+    """Tell an interrupted run from a finished one, after which the controllers have cleaned up."""
+    search = DeletionSearch(registry.history, registry.layout, with_events=False)
+    search.read(1, returned_at)
+    gone = {one.subject.uid or one.subject.digest for one in search.deletions()}
+    again = [one for one in decision.create if (one.uid or one.digest) in gone]
+    amount = count_text(len(again), "object")
+    if again == decision.create and all(map(is_routine, again)):
+        decision.create = []
+        decision.notes.append(f"Since the undelete, Kubernetes has replaced or cleaned up {amount}.")
+    elif again:
+        text = f"this includes {amount} deleted again after an earlier undelete, such as {again[0].place}"
+        decision.notes.append(f"Warning: {text}.")
+
+
+@contextmanager
+def _planned(
+    registry: Registry, past: Past, decision: Decision, baseline: int
+) -> Iterator[tuple[_ObjectPlan, PlanWatch]]:
+    with closing(_ObjectPlan(registry.layout)) as plan:
+        for one in decision.create:
+            key = registry.layout.key(one.place)
+            plan.add(key, KeyValue(value=past.value(key)), None)
+        with PlanWatch(registry.history, plan, baseline) as watch:
+            yield plan, watch
+
+
+def _end_dry_run(watch: PlanWatch, report: UndeleteReport, transactions: int) -> None:
+    if transactions and not report.is_json:
+        report.say(f"{steps.UNCHANGED}. To make these changes:\n  {report.command}\n")
+    with watch.lock:
+        report.show_result("dry-run", transactions, ())
+        if conflict := report.find_conflict():
+            raise conflict
+
+
+def _write(plan: _ObjectPlan, watch: PlanWatch, report: UndeleteReport, transactions: int) -> None:
+    def check_stopped() -> None:
+        if report.needs_stop and plan.has_seen_renewal:
+            raise CommandError("the controller manager is running again; stop it on each node")
+
+    if transactions > 1:
+        with steps.before_writing():
+            report.say(
+                "If this is interrupted, finish it before the controller manager starts:\n"
+                f"  {report.command}\n"
+            )
+    writer = PlanWriter(report.history.client, plan, watch, ONE_BY_ONE, check=check_stopped)
+    steps.write_plan(writer, watch, report, transactions)
+
+
+class _ObjectPlan(Plan):
+    """A plan for which an object stays restored when Kubernetes updates it."""
+
+    def __init__(self, layout: Layout) -> None:
+        super().__init__()
+        self.has_seen_renewal = False
+        self._layout = layout
+
+    def record(self, event: Event) -> bool:
+        place = self._layout.place(event.kv.key)
+        self.has_seen_renewal |= place == LEASE
+        if place is None or (event.kv.version > 1 and not read_object(place, event.kv).is_terminating):
+            return False
+        return super().record(event)

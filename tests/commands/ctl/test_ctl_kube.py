@@ -1,0 +1,340 @@
+"""`etcdpyctl kube`, `history` and `rollback` on a server with Kubernetes' keys.
+
+The tests play the controller manager on a simulated clock. tests/kubernetes has runs with the real one.
+"""
+
+import io
+import json
+import shlex
+import signal
+import sys
+import uuid
+
+import pytest
+
+from etcdpy.client import Client
+from etcdpy.commands.ctl.kube import controllers
+from etcdpy.commands.ctl.rollback import archive
+from tests.commands.ctl.kube_objects import (
+    CLAIM,
+    CRD,
+    DEPLOYMENT,
+    EVENT,
+    JOB,
+    LEASE,
+    POD,
+    REPLICA_SET,
+    SECRET,
+    SECRET_DATA,
+    SERVICE,
+    SETTINGS,
+    SHOP,
+    STATEFUL_SET,
+    SYSTEM,
+    VOLUME,
+    WIDGET,
+    service,
+)
+from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
+from tests.operations.backup.test_rollback_archive import OFTEN, wait_until_archived
+from tests.support.server import Server
+
+pytestmark = pytest.mark.cluster
+
+BOTH_SERVERS = pytest.mark.parametrize("served", ["candidate", "reference"], indirect=True)
+ETCDPY = pytest.mark.parametrize("served", ["candidate"], indirect=True)
+# In the order of writing.
+RESTORED = (SHOP, SETTINGS, SECRET, DEPLOYMENT, SERVICE, REPLICA_SET, STATEFUL_SET, CLAIM, WIDGET)
+CONTENTS = (*RESTORED[1:], POD, EVENT)
+
+
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
+
+
+class Clock:
+    """Replaces the module `time`. Each sleep takes 4 s, and runs the next of `actions`."""
+
+    def __init__(self):
+        self.now, self.actions = 0, []
+
+    def monotonic(self):
+        return self.now
+
+    def sleep(self, _seconds):
+        self.now += 4
+        if self.actions:
+            self.actions.pop(0)()
+
+
+class KubeScene(Scene):
+    def store(self, *objects):
+        return self.put({one.key: one.value for one in objects})
+
+    def remove(self, *objects):
+        return self.put({one.key: None for one in objects})
+
+    def renew(self):
+        self.store(LEASE)
+
+    def compact(self):
+        self.client.compact(self.store(LEASE))
+
+    def delete_shop(self, midway=lambda: None):
+        """Delete it as Kubernetes does, and return the revision of its mark."""
+        revision = self.store(SHOP.marked)
+        self.store(CLAIM.marked)
+        self.remove(*CONTENTS)
+        midway()
+        self.store(SHOP.marked)
+        self.remove(SHOP)
+        return revision
+
+    def has(self, *objects):
+        keys = self.keys
+        return all(keys.get(one.key) == one.value.decode("latin-1") for one in objects)
+
+    def ctl(self, line, code=0):
+        output = self.run(f"--endpoints={self.endpoint}", *PATIENT, *line.split(), code=code)
+        assert SECRET_DATA not in output + self.errors
+        return json.loads(output) if "-wjson" in line else output + self.errors
+
+    def kube(self, line, code=0):
+        return self.ctl(f"kube {line} --etcd-prefix={self.root.decode().strip('/')}", code)
+
+    def refused(self, line, code=1):
+        keys = self.keys
+        output = self.kube(f"undelete {line}", code)
+        assert self.keys == keys
+        return output
+
+    def paste(self, output):
+        return self.run("--dial-timeout=30s", *shlex.split(output.splitlines()[-1])[1:], "--yes")
+
+
+@pytest.fixture(scope="module")
+def served(request, tmp_path_factory):
+    kind, directory = request.getfixturevalue(request.param), tmp_path_factory.mktemp("kube")
+    url = (directory / "archive").as_uri() if request.param == "candidate" else None
+    flags = (*QUICK, "--max-txn-ops=4", *((OFTEN, f"--backup-url={url}") if url else ()))
+    with Server(kind, directory, flags) as server, Client(server.endpoint, timeout=30) as client:
+        if url:
+            wait_until_archived(url, 1)
+        yield server.endpoint, client, url
+
+
+@pytest.fixture
+def scene(served, tmp_path, capfd, monkeypatch):
+    scene = KubeScene(*served[:2], f"/{uuid.uuid4().hex}/", capfd, monkeypatch)
+    scene.backup, scene.clock = f"--from-backup={served[2]}", Clock()
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(controllers, "time", scene.clock)
+    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
+    scene.store(SYSTEM, LEASE, CRD, VOLUME, SHOP, *CONTENTS)
+    return scene
+
+
+@BOTH_SERVERS
+def test_a_namespace_is_listed_and_returns_one_object_at_a_time(scene):
+    neighbour = SETTINGS.but(path="shop2/settings")
+    scene.store(neighbour)
+    began = scene.delete_shop()
+    before = scene.remove(neighbour)
+    rows = scene.kube("deleted -wjson")["deletions"]
+    assert [(row["revision"], sum(row["dependents"].values())) for row in rows] == [(before, 0), (began, 9)]
+    assert scene.kube("deleted --limit=1 -wjson")["deletions"] == rows[:1]
+    report = scene.kube("undelete ns shop --dry-run -wjson")
+    assert (report["to_revision"], report["kinds"]) == (began - 1, {one.kind: 1 for one in RESTORED})
+    assert "pass --yes" in scene.refused("ns/shop", 128)
+    output = scene.paste(scene.kube("deleted -n shop"))
+    assert ("Now start the controller manager" in output, "rollback" in output) == (True, False)
+    revisions = [scene.client.get(scene.root + one.key.encode()).kv.mod_revision for one in RESTORED]
+    assert (scene.has(*RESTORED), revisions) == (True, list(range(before + 1, scene.revision + 1)))
+    scene.store(DEPLOYMENT.but(status={1: 2}))
+    scene.clock.actions = [scene.renew]
+    assert "All is there" in scene.kube("undelete ns/shop")
+    assert scene.kube("deleted -n shop -wjson")["deletions"][0]["state"] == "restored"
+
+
+@BOTH_SERVERS
+def test_a_snapshot_is_a_source(scene, tmp_path):
+    scene.store(JOB)
+    scene.remove(JOB)
+    scene.ctl(f"snapshot save {tmp_path}/before")
+    began = scene.delete_shop()
+    scene.ctl(f"snapshot save {tmp_path}/after")
+    scene.compact()
+    line = f"ns/shop --yes --from-snapshot={tmp_path}"
+    assert "No such file" in scene.refused(f"{line}/none")
+    assert f"pass --deleted-at={began}" in scene.refused(f"{line}/after")
+    assert "9 to create" in scene.kube(f"undelete {line}/after --deleted-at={began} --dry-run")
+    scene.store(SYSTEM.but(life=2))
+    assert "the snapshot is of another cluster" in scene.refused(f"{line}/before")
+    output = scene.kube(f"undelete {line}/before --allow-other-cluster")
+    assert ("deleted on purpose" in output, "0 left out" in output, scene.has(*RESTORED)) == (True,) * 3
+
+
+@ETCDPY
+def test_the_backup_has_a_mark_before_a_compaction_and_a_base(scene):
+    began = scene.delete_shop(midway=lambda: (scene.compact(), scene.ctl("backup now")))
+    assert "only as terminating" in scene.refused("ns/shop --yes")
+    scene.compact()
+    assert "pass --from-backup or --from-snapshot" in scene.refused("ns/shop --yes")
+    (row,) = scene.kube(f"deleted {scene.backup} --limit=1 --since=1h -wjson")["deletions"]
+    assert (row["revision"], bool(row["time"]), sum(row["dependents"].values())) == (began, True, 9)
+    assert "No deletions" in scene.kube(f"deleted {scene.backup} --since=2200-01-01T00:00:00Z")
+    scene.paste(scene.ctl(f"history {scene.root.decode()}{SHOP.key} {scene.backup}"))
+    assert scene.has(*RESTORED)
+
+
+@ETCDPY
+def test_the_backup_of_another_cluster_is_refused(scene, candidate, tmp_path):
+    scene.delete_shop()
+    with Server(candidate, tmp_path / "other", QUICK) as other:
+        scene.endpoint = other.endpoint
+        assert "not the history of this cluster" in scene.refused(f"ns/shop --yes {scene.backup}")
+
+
+@ETCDPY
+def test_a_standby_that_takes_over_the_expired_lease_prevents_the_writes(scene):
+    scene.delete_shop()
+    scene.clock.actions = [*[lambda: None] * 4, scene.renew]
+    output = scene.refused("ns/shop --yes --controller-manager-stopped")
+    assert "the controller manager is running: node-1" in output
+    assert "Stop it on each control plane node" in output
+
+
+@ETCDPY
+def test_a_terminal_waits_for_the_stop_and_decides_again(scene, monkeypatch):
+    scene.delete_shop()
+    monkeypatch.setattr(sys, "stdin", Terminal("y\ny\n"))
+    scene.clock.actions = [scene.renew, lambda: scene.store(service("a/b", "10.96.0.5")), scene.compact]
+    output = scene.kube("undelete ns/shop", 1)
+    assert (output.count("Make these changes?"), "Waiting until" in output) == (2, True)
+    assert [one for one in RESTORED if not scene.has(one)] == [SERVICE]
+
+
+@ETCDPY
+def test_without_a_lease_the_user_confirms(scene, monkeypatch):
+    scene.remove(LEASE, DEPLOYMENT, REPLICA_SET, WIDGET)
+    assert "pass --controller-manager-stopped" in scene.refused("deploy/web -n shop --yes")
+    scene.kube("undelete wd/db -n shop --yes --controller-manager-stopped")
+    monkeypatch.setattr(sys, "stdin", Terminal("n\ny\n"))
+    assert "Is it stopped" in scene.refused("deploy/web -n shop --yes")
+    scene.kube("undelete deploy/web -n shop --yes")
+    assert scene.has(*RESTORED)
+
+
+@ETCDPY
+def test_a_lone_object_returns_beside_the_controller_manager(scene):
+    first = scene.remove(SECRET)
+    scene.store(SECRET.but(life=2))
+    assert "its name is in use" in scene.refused("secret/login -n shop --yes")
+    scene.remove(SECRET)
+    scene.clock.actions = [scene.renew]
+    assert f"also deleted at revision {first}" in scene.kube("undelete secret/login -n shop --dry-run")
+    scene.kube(f"undelete secret/login -n shop --yes --deleted-at={first}")
+    assert scene.has(SECRET)
+
+
+@ETCDPY
+@pytest.mark.parametrize(("cause", "code"), [("running again", 1), ("interrupted.", 5)])
+def test_a_second_run_finishes(scene, cause, code):
+    def disturb(send):
+        scene.renew() if code == 1 else scene.handlers[signal.SIGINT](signal.SIGINT, None)
+        return send()
+
+    scene.delete_shop()
+    scene.on_write = [lambda send: send(), disturb]
+    output = scene.kube("undelete ns/shop --yes", code)
+    for text in (cause, "Restored: 2 of 9", "Finish it before the controller manager starts"):
+        assert text in output
+    scene.remove(SETTINGS)
+    assert "1 object deleted again" in scene.paste(output)
+    assert scene.has(*RESTORED)
+    scene.remove(REPLICA_SET)
+    assert "cleaned up 1 object" in scene.kube("undelete ns/shop")
+
+
+@ETCDPY
+@pytest.mark.parametrize(
+    ("written", "code"), [(SHOP.but(status={1: "Active"}), 0), (SHOP.marked, 1), (SETTINGS.but(life=2), 1)]
+)
+def test_a_write_of_another_client_during_the_run_stays(scene, written, code):
+    scene.delete_shop()
+    scene.on_write = [lambda send: send(), lambda send: scene.store(written) and send()]
+    scene.kube("undelete ns/shop --yes", code)
+    assert scene.has(written, *RESTORED[2:])
+
+
+@ETCDPY
+def test_what_is_left_out_is_named(scene):
+    scene.store(SECRET.but(key_name="old"), JOB)
+    scene.put({SETTINGS.key: SECRET.value[:-9], b"\xff/x": ""})
+    scene.delete_shop()
+    scene.remove(VOLUME, JOB)
+    scene.store(SHOP.but(life=2), DEPLOYMENT.but(life=2), service("a/b", "10.96.0.5"))
+    output = scene.kube("undelete ns/shop --yes", 1)
+    for text in (
+        "namespace/shop was made again",
+        "configmap/settings -n shop: its value is malformed",
+        "deployment/web -n shop: its name is in use",
+        "job/migrate -n shop: an unfinished Job",
+        "persistentvolume/disk: the volume was deleted, and its disk may be gone",
+        "secret/login -n shop: no live Secret uses its encryption key aescbc:v1:old",
+        "service/web -n shop: its address 10.96.0.5 is taken by service/b -n a",
+        "Restored: 3 objects",
+    ):
+        assert text in output
+    assert scene.kube("undelete ns/shop --yes --allow-unreadable -wjson", 1)["kinds"] == {"Secret": 1}
+    assert "replaced" in scene.kube("deleted --all")
+
+
+@ETCDPY
+def test_refusals(scene):
+    scene.store(SHOP.marked, SHOP.but(path="hidden", key_name="key"))
+    scene.remove(SHOP.but(path="hidden"))
+    for line, code, text in [
+        ("ns/shop", 1, "it is still terminating"),
+        ("ns/hidden", 1, "hides its deletion mark"),
+        ("ns/typo", 1, "no deletion of namespace/typo"),
+        ("ns/typo --deleted-at=999999", 1, "future revision"),
+        ("gadget/x", 128, 'unknown kind "gadget"'),
+        ("deploy/web", 128, "name it with -n"),
+        ("shop", 128, "needs one KIND/NAME"),
+        ("ns/shop --from-backup=a --from-snapshot=b", 128, "at the same time"),
+    ]:
+        assert text in scene.refused(line, code)
+    assert "--since needs --from-backup" in scene.kube("deleted --since=1h", 128)
+    assert "check --etcd-prefix" in scene.ctl("kube deleted")
+
+
+@ETCDPY
+def test_history_shows_metadata_and_leads_to_undelete(scene):
+    scene.delete_shop()
+    root = scene.root.decode()
+    output = scene.ctl(f"history {root} --prefix --values --diff --limit=0")
+    for text in (f"Secret shop/login, uid {SECRET.uid}", "state: terminating", "owners: Deployment/web"):
+        assert text in output
+    assert "written by: kubectl-edit, helm" in output
+    assert ("\\x" in output, "kube deleted" in output, "--revert" in output) == (False, True, False)
+    report = scene.ctl(f"history {root}{SHOP.key} --values -wjson")
+    assert "--revert" in report["revert_command"]
+    assert (report["changes"][1]["object"]["terminating"], "value" in report["changes"][1]) == (True, True)
+    scene.paste(output)
+    assert scene.has(*RESTORED)
+
+
+@ETCDPY
+def test_rollback_warns_and_refuses_only_several_transactions_beside_the_controller_manager(scene):
+    began = scene.delete_shop()
+    scene.clock.actions = [scene.renew]
+    output = scene.ctl(f"rollback {scene.root.decode()}{SHOP.key} --revert={scene.revision} --yes")
+    assert ("(1 terminating)" in output, "kube undelete" in output, scene.has(SHOP.marked)) == (True,) * 3
+    keys = scene.keys
+    scene.text(began - 1, "--yes", code=1)
+    assert ("the controller manager is running" in scene.errors, scene.keys) == (True, keys)
+    assert "(4 with owners)" in scene.json(began - 1, "--yes")["problems"][0]["text"]
+    assert scene.has(*RESTORED)
