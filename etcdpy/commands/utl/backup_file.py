@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -32,13 +33,14 @@ if TYPE_CHECKING:
 
 @contextmanager
 def open_backup(
-    path: Path, *, needs_digest: bool = False, directory: Path | None = None
+    path: Path, *, needs_digest: bool = False, directory: Path | None = None, releases_pages: bool = False
 ) -> Iterator[Contents]:
     """Check the pages of a backup and yield its contents. Records are checked when they are read.
 
     Args:
         needs_digest: whether the file must end with a valid SHA-256 checksum, which only snapshots have.
         directory: where to create temporary files; defaults to the system's temporary directory.
+        releases_pages: see `BoltFile`.
 
     Raises:
         CommandError: the file is empty, truncated, damaged or of another format. The message says which.
@@ -52,14 +54,18 @@ def open_backup(
         raise CommandError(f"invalid database{hint}")
     with open_unpacked(path, directory) as (file, name):
         is_ours = has_lmdb_magic(os.pread(file.fileno(), HEAD_BYTES, 0))
-        with (_open_lmdb if is_ours else _open_bbolt)(file, name, needs_digest) as contents:
+        opener = _open_lmdb if is_ours else partial(_open_bbolt, releases_pages=releases_pages)
+        with opener(file, name, needs_digest) as contents:
             yield contents
 
 
 @contextmanager
-def _open_bbolt(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Contents]:
+def _open_bbolt(
+    file: IO[bytes], name: str, needs_digest: bool, *, releases_pages: bool
+) -> Iterator[Contents]:
     size = os.fstat(file.fileno()).st_size
     with map_bbolt(file, name) as reader:
+        reader.releases_pages = releases_pages
         if needs_digest and reader.size_bytes < size < reader.size_bytes + bolt.DIGEST_BYTES:
             raise truncated(name, "it ends inside its hash; --skip-hash-check restores it without the check")
         if needs_digest and bolt.has_digest(size):

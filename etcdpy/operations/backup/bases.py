@@ -66,7 +66,7 @@ def unpacked_base(
     name, size = base.name_of(base.snapshot), base.snapshot.content_bytes
     if (volume := volume_of(directory)) is not None and size > volume.available_bytes:
         raise OSError(errno.ENOSPC, f"no space left for the {human_bytes(size)} that {base.name} declares")
-    with IncomingFile(directory) as file:
+    with IncomingFile(directory, releases_pages=True) as file:
         with progress("Reading the base", size) as shown:
             head = bytearray()
 

@@ -49,12 +49,16 @@ class IncomingFile:
 
     Args:
         records_page: the first page of the `key` bucket, if that bucket's pages come last and in order.
+        releases_pages: see `BoltFile`.
 
     Attributes:
         size_bytes: the number of bytes received so far.
     """
 
-    def __init__(self, directory: Path, records_page: int | None = None) -> None:
+    def __init__(
+        self, directory: Path, records_page: int | None = None, *, releases_pages: bool = False
+    ) -> None:
+        self._releases_pages = releases_pages
         self._directory = directory
         self._records_page = records_page
         self._file = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115  # see `close`
@@ -138,6 +142,7 @@ class IncomingFile:
             self._check_open()
             data = mmap.mmap(self._file.fileno(), 0)
         with data, bolt.BoltFile(data) as reader:
+            reader.releases_pages = self._releases_pages
             self._holes = None if self._is_roomy(len(data)) else _Holes(data)
             yield reader
 

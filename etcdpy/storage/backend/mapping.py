@@ -40,6 +40,11 @@ class Mapping:
         advice = mmap.MADV_SEQUENTIAL if is_enabled else mmap.MADV_RANDOM
         self._libc.madvise(ctypes.c_void_p(self._start), ctypes.c_size_t(self._end - self._start), advice)
 
+    def release(self) -> None:
+        """Unmap the pages that were read. They stay in the page cache for the next access."""
+        length = ctypes.c_size_t(self._end - self._start)
+        self._libc.madvise(ctypes.c_void_p(self._start), length, mmap.MADV_DONTNEED)
+
     def lock(self, size_bytes: int) -> None:
         """Lock the first `size_bytes` in memory. Each page is locked when it is first accessed.
 

@@ -44,6 +44,9 @@ if TYPE_CHECKING:
 _IDS_COUNT_OVERFLOW: Final = 0xFFFF
 _PAGE_ID_BYTES: Final = 8
 _REPORT_BYTES: Final = 1 << 20
+# For `releases_pages`. Each release visits the whole map, so one pass over the file has a bounded number.
+_RELEASED_PAGES_MIN: Final = 512
+_RELEASES_MAX: Final = 256
 
 
 Row = tuple[bytes, bytes]
@@ -69,9 +72,15 @@ class _Node:
 
 
 class BoltFile:
-    """An open bbolt file, usable as a context manager. `check` verifies the whole file."""
+    """An open bbolt file, usable as a context manager. `check` verifies the whole file.
+
+    Attributes:
+        releases_pages: unmap pages after reading them, so that resident memory does not grow with the file.
+    """
 
     def __init__(self, data: bytes | mmap.mmap) -> None:
+        self.releases_pages = False
+        self._mapped_pages = 0
         self._data = data
         self.meta = _choose_meta(data)
         self._roots: dict[bytes, tuple[int, int]] | None = None
@@ -227,10 +236,19 @@ class BoltFile:
         pending = [root]
         while pending:
             node = pending.pop()
+            if self.releases_pages:
+                self._release_pages(node)
             if node.flags == BRANCH:
                 pending += self._children(node, visited)
             else:
                 yield node
+
+    def _release_pages(self, node: _Node) -> None:
+        self._mapped_pages += (node.end - node.offset) // self.meta.page_bytes
+        pages_max = max(_RELEASED_PAGES_MIN, self.meta.high_water // _RELEASES_MAX)
+        if self._mapped_pages >= pages_max and isinstance(self._data, mmap.mmap):
+            self._data.madvise(mmap.MADV_DONTNEED)
+            self._mapped_pages = 0
 
     def _read_leaf(self, leaf: _Node, previous: bytes, expected_flags: int) -> list[Row]:
         """Return the rows of a leaf, checking that their keys sort after `previous`."""
