@@ -15,6 +15,7 @@ RESOURCES = {
     "Widget": "example.com/widgets",
     "CustomResourceDefinition": "apiextensions.k8s.io/customresourcedefinitions",
     "IPAddress": "ipaddresses",
+    "APIService": "apiregistration.k8s.io/apiservices",
     "Node": "minions",
 }
 

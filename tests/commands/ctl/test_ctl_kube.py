@@ -270,6 +270,36 @@ def test_a_write_of_another_client_during_the_run_stays(scene, written, code):
 
 
 @ETCDPY
+def test_a_late_second_run_does_not_miss_a_replaced_endpoint_slice(scene, tmp_path):
+    old_slice = SETTINGS.but(kind="EndpointSlice", owners=(SERVICE,))
+    scene.store(old_slice)
+    scene.ctl(f"snapshot save {tmp_path}/before")
+    scene.remove(SERVICE, old_slice)
+    scene.store(SERVICE)
+    line = f"undelete svc/web -n shop --dry-run --from-snapshot={tmp_path}/before"
+    assert "1 to create" in scene.kube(line)
+    scene.compact()
+    assert "All is there" in scene.kube(line)
+
+
+@ETCDPY
+def test_dependents_are_found_in_other_namespaces(scene):
+    grant = SETTINGS.but(path="other/grant", owners=(SHOP,))
+    tenant = SETTINGS.but(kind="ClusterRole", path="tenant")
+    elsewhere = grant, SECRET.but(path="other/token", owners=(grant,))
+    owned = tenant, SHOP.but(path="owned", owners=(tenant,)), SETTINGS.but(path="owned/settings")
+    scene.store(SHOP.but(path="other"), *elsewhere, *owned)
+    for name, objects in {
+        "ns/shop": (SHOP, *elsewhere),
+        "clusterrole/tenant": owned,
+        f"crd/{CRD.name}": (CRD, WIDGET, STATEFUL_SET, CLAIM),
+    }.items():
+        scene.remove(*objects)
+        scene.kube(f"undelete {name} --yes")
+        assert scene.has(*objects)
+
+
+@ETCDPY
 def test_what_is_left_out_is_named(scene):
     scene.store(SECRET.but(key_name="old"), JOB)
     scene.put({SETTINGS.key: SECRET.value[:-9], b"\xff/x": ""})
@@ -313,6 +343,8 @@ def test_refusals(scene):
 
 @ETCDPY
 def test_history_shows_metadata_and_leads_to_undelete(scene):
+    as_json = {"kind": "Secret", "metadata": {"uid": "1"}, "data": {"password": SECRET_DATA}}
+    scene.put({"secrets/other/login": json.dumps(as_json)})
     scene.delete_shop()
     root = scene.root.decode()
     output = scene.ctl(f"history {root} --prefix --values --diff --limit=0")

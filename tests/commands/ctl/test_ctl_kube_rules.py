@@ -314,6 +314,11 @@ def test_the_moment(steps, current, began):
         ([mark(3, DEPLOYMENT), gone(4, REPLICA_SET), gone(5, DEPLOYMENT.marked)], "Deployment+1"),
         ([mark(3, CRD), gone(4, WIDGET), gone(5, STATEFUL_SET)], "CustomResourceDefinition+2"),
         ([gone(3, CLAIM), gone(4, volume(CLAIM, "Delete"))], "PersistentVolumeClaim+1"),
+        ([gone(3, CRD), gone(4, Stored("APIService", "v1.example.com"))], "CustomResourceDefinition+0"),
+        (
+            [gone(3, Stored("APIService", "v1.metrics.k8s.io", spec={"service": {"name": "m"}}))],
+            "APIService+0",
+        ),
         ([gone(3, SERVICE), gone(4, ENDPOINTS)], "Service+1"),
         ([gone(3, one) for one in CYCLE], "Secret+1"),
         ([gone(3, EVENT), gone(4, LEASE), gone(5, FINISHED_JOB), gone(6, BARE_POD)], "Pod+0"),

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.history.cluster import ClusterChanges
+    from etcdpy.commands.ctl.range_pages import Read
     from etcdpy.operations.backup.authors import Author
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.operations.backup.change_replay import ChangeReplay
@@ -193,12 +194,15 @@ class ArchiveSearch:
 
     def _verify(self, store: Store) -> None:
         """Check that a replayed store belongs to the cluster. Raises OtherHistory or NotRestorableError."""
-        read = partial(rollback_archive.read_range, store)
+        read = self._reader(store)
         with Progress("Comparing the archive with the cluster", in_bytes=False):
             if not check_keys(self._history, read, store.revision, SAMPLE_KEYS):
                 rollback_archive.require_named(self._timeline, self._options)
                 self._found.notes.append(rollback_archive.UNCONFIRMED)
         self._is_verified = True
+
+    def _reader(self, store: Store) -> Read:
+        return partial(rollback_archive.read_range, store)
 
     def _fill_gap(self, after: int, last: int, reason: str) -> None:
         if after < last and self._rows_left:

@@ -83,7 +83,8 @@ def _details(change: Change, options: Options, label: Callable[[bytes], str]) ->
     shown = change.value if change.is_put else change.previous
     if label is not hex_label and shown and (metadata := metadata_lines(change.key, shown)):
         yield from metadata
-        if not shown.startswith(b"{"):  # only JSON is readable without a schema
+        # Only JSON is readable without a schema.
+        if not shown.startswith(b"{") or read_metadata(change.key, shown)["kind"] == "Secret":
             return
     if change.value is not None and options.is_set("values"):
         lines = None if label is hex_label else text_lines(change.value)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.archive import ArchiveSearch
@@ -20,11 +21,17 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.history.changes import Change, Findings
     from etcdpy.commands.ctl.kube.deletions import Deletion, Step
     from etcdpy.commands.ctl.kube.search import DeletionSearch
+    from etcdpy.commands.ctl.range_pages import Read
     from etcdpy.operations.backup.authors import Author
     from etcdpy.operations.backup.change_replay import ChangeReplay
     from etcdpy.operations.backup.format import SegmentHeader
+    from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.raft.messages import Entry
+    from etcdpy.state.mvcc import Store
     from etcdpy.state.mvcc.records import Event
+
+# The kernel maps at least 64 KiB for each record that is read.
+MAPPED_RECORDS_MAX: Final = 256
 
 
 def search_deletions(
@@ -46,7 +53,7 @@ def read_archived(history: History, timeline_id: str, revision: int) -> Generato
             replayed(timeline, Moment(revision=revision), progress=Progress) as replay,
             Progress("Reading the old objects", in_bytes=False),
         ):
-            yield from history.selection.read(partial(read_range, replay.store))
+            yield from history.selection.read(_StoreReader(replay.store).read)
 
 
 class _StepSearch(ArchiveSearch):
@@ -58,16 +65,20 @@ class _StepSearch(ArchiveSearch):
         super().__init__(history, search, options, 1, search.since_ns)
         self._search = search
         self._is_enough = is_enough
+        self._current_reader: _StoreReader | None = None
 
     @property
     def _is_complete(self) -> bool:
         return self._is_enough(self._search.deletions())
 
+    def _reader(self, store: Store) -> Read:
+        return _StoreReader(store).read
+
     def _apply(self, replay: ChangeReplay, header: SegmentHeader, entries: list[Entry]) -> list[Change]:
         steps: list[Step] = []
-
-        def read_previous(event: Event) -> KeyValue:
-            return KeyValue.FromString(replay.store.range(event.key, revision=event.mod_revision - 1).kvs[0])
+        if self._current_reader is None or self._current_reader.store is not replay.store:
+            self._current_reader = _StoreReader(replay.store)
+        read_previous = self._current_reader.read_previous
 
         def collect(event: Event, author: Author) -> None:
             written = KeyValue.FromString(event.kv)
@@ -78,3 +89,30 @@ class _StepSearch(ArchiveSearch):
         replay.apply(header, entries, collect)
         self._search.add(steps)  # not earlier, because the segment may prove damaged
         return []
+
+
+class _StoreReader:
+    """Reads from a replay's open database, without letting its memory map fill the resident memory."""
+
+    def __init__(self, store: Store) -> None:
+        from etcdpy.storage.backend.mapping import Mapping  # requires Unix
+
+        self.store = store
+        self._records = 0
+        self._mapping = None
+        with suppress(OSError):  # only Linux shows where the map is
+            self._mapping = Mapping(store.backend.path)
+
+    def read(self, request: pb.RangeRequest) -> pb.RangeResponse:
+        self._count(request.limit)
+        return read_range(self.store, request)
+
+    def read_previous(self, event: Event) -> KeyValue:
+        self._count(1)
+        return KeyValue.FromString(self.store.range(event.key, revision=event.mod_revision - 1).kvs[0])
+
+    def _count(self, records: int) -> None:
+        self._records += records
+        if self._records >= MAPPED_RECORDS_MAX and self._mapping is not None:
+            self._mapping.release()
+            self._records = 0

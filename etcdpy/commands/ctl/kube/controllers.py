@@ -26,6 +26,7 @@ LEASE_S_MAX: Final = 600
 # polls every 2 to 4.4 s. It can be that late both in seeing the last renewal and in taking over.
 QUIET_DURATIONS: Final = 1.6
 POLL_S: Final = 0.2
+START_COMMAND: Final = "mv /etc/kubernetes/kube-controller-manager.yaml /etc/kubernetes/manifests/"
 HOW_TO_STOP: Final = (
     "Stop it on each control plane node. With kubeadm:\n"
     "  mv /etc/kubernetes/manifests/kube-controller-manager.yaml /etc/kubernetes/\n"
@@ -51,6 +52,7 @@ class ControllerManager:
 
     def is_running(self) -> bool:
         """Wait for a renewal, or until none can be expected. Without a Lease, return False."""
+        self.was_renewed()  # a renewal before this call only restarts the wait
         if (left_s := self._quiet_until() - time.monotonic()) > 0:
             _say(f"Checking for up to {left_s:.0f} s that no controller manager renews its Lease.")
         return self._wait_for_renewal()

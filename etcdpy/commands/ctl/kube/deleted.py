@@ -116,7 +116,10 @@ def _table(rows: Sequence[_Row], *, has_times: bool) -> str:
 def _dependents_text(counts: Counter[str]) -> str:
     largest = counts.most_common(KINDS_MAX)
     rest = counts.total() - sum(count for _, count in largest)
-    return ", ".join(f"{count:,} {kind}" for kind, count in (*largest, ("more", rest)) if count) or UNKNOWN
+    return (
+        ", ".join(f"{count:,} {kind}" for kind, count in (*largest, ("of other kinds", rest)) if count)
+        or UNKNOWN
+    )
 
 
 def _time(deletion: Deletion) -> str | None:

@@ -99,6 +99,8 @@ def choose_deletion(deletions: Sequence[Deletion], current: KubeObject | None) -
 
 def is_routine(one: KubeObject) -> bool:
     """Return whether Kubernetes deletes such an object in normal operation."""
+    if one.place.resource == kinds.API_SERVICES and one.uid:
+        return not one.detail("service")  # the API server keeps a local one for each group of CRDs
     is_replaced = one.has_controller and one.place.resource in _ROUTINE_IF_CONTROLLED
     return is_bookkeeping(one) or is_replaced or one.place.resource in _ROUTINE or one.is_finished_job
 

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 NAMESPACES: Final = "namespaces"
 CRDS: Final = "apiextensions.k8s.io/customresourcedefinitions"
+API_SERVICES: Final = "apiregistration.k8s.io/apiservices"
 CLAIMS: Final = "persistentvolumeclaims"
 VOLUMES: Final = "persistentvolumes"
 SERVICES: Final = "services/specs"
@@ -52,7 +53,7 @@ _BUILT_IN: Final = {
 }
 # The built-in kinds that are not stored under their plural.
 _RESOURCES: Final = {
-    "apiservices": "apiregistration.k8s.io/apiservices",
+    "apiservices": API_SERVICES,
     "customresourcedefinitions": CRDS,
     "endpoints": ENDPOINTS,
     "ingresses": "ingress",

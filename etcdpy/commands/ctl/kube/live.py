@@ -63,7 +63,7 @@ class Registry:
 
     def scan(self, members: Sequence[KubeObject]) -> tuple[int, Live]:
         """Return the current revision, and the facts at it that decide about these objects."""
-        names = set()
+        names: set[str] = set()
         for one in members:
             names.update(one.find("volume", "claim_name"), (owner.name for owner in one.owners))
         places = {place for one in members for place in (one.place, *one.place.containers)}

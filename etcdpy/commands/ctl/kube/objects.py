@@ -50,6 +50,7 @@ DETAILS: Final[Mapping[str, Mapping[str, tuple[Field, ...]]]] = {
         "holder": (_SPEC, ("holderIdentity", 1)),
         "seconds": (_SPEC, ("leaseDurationSeconds", 2)),
     },
+    kinds.API_SERVICES: {"service": (_SPEC, ("service", 1), ("name", 2))},
     kinds.CRDS: {
         "singular": (_SPEC, ("names", 3), ("singular", 2)),
         "short_names": (_SPEC, ("names", 3), ("shortNames", 3)),

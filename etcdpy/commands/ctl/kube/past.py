@@ -15,11 +15,13 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING
 from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion
+from etcdpy.commands.ctl.kube.kinds import CRDS, NAMESPACES
 from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
 from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-from etcdpy.commands.ctl.kube.selection import select, why_never_restored
+from etcdpy.commands.ctl.kube.selection import select
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
+from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -27,13 +29,18 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.history.changes import Findings
     from etcdpy.commands.ctl.kube.layout import Place
     from etcdpy.commands.ctl.kube.live import Registry
-    from etcdpy.proto.kv_pb2 import KeyValue
 
 KEEP_HISTORY: Final = (
     "The API server compacts the history within minutes. `etcdpyctl snapshot save FILE` keeps it for "
     "--from-snapshot"
 )
 OTHER_DELETIONS_MAX: Final = 5
+# With the default page size, a typical object would leave half of its page empty.
+_SCHEMA: Final = """
+    PRAGMA page_size = 16384;
+    PRAGMA journal_mode = OFF;
+    CREATE TABLE pairs (key UNIQUE, undecoded_namespace, pair);
+"""
 
 
 class Past:
@@ -54,7 +61,7 @@ class Past:
         self._place = place
         self._objects: dict[Place, KubeObject] = {}
         self._values = sqlite3.connect("")
-        self._values.executescript("PRAGMA journal_mode = OFF; CREATE TABLE pairs (key UNIQUE, value)")
+        self._values.executescript(_SCHEMA)
         self.members: list[KubeObject] = []
         self.revision = 0
         self.deleted_at = self._options.number("deleted-at")
@@ -81,11 +88,12 @@ class Past:
         if self._place not in self._objects:
             raise CommandError(f"{self._place} did not exist at revision {self.revision}; see `kube deleted`")
         self.root = self._objects[self._place]
-        self.members = select(self.root, self._objects.values())
+        self.members = self._select()
         self._objects.clear()
 
     def value(self, key: bytes) -> bytes:
-        return bytes(self._values.execute("SELECT value FROM pairs WHERE key = ?", (key,)).fetchone()[0])
+        (data,) = self._values.execute("SELECT pair FROM pairs WHERE key = ?", (key,)).fetchone()
+        return KeyValue.FromString(data).value
 
     def _find_moment(self, current: KubeObject | None) -> None:
         history = self._registry.history_of(self._place)
@@ -185,14 +193,32 @@ class Past:
         self.notes.append(f"Warning: {text}. Encryption keys with equal names may differ.")
 
     def _copy(self, pairs: Iterable[KeyValue]) -> None:
-        namespace = self._place.namespace
+        """Keep the values that may be needed. Decode the cluster-scoped ones and the root's namespace."""
+        root = self._place
+        home = root.name if root.resource == NAMESPACES else root.namespace
         for pair in pairs:
             place = self._registry.layout.place(pair.key)
-            # An object in a namespace has all its dependents there. Any other can own a namespace or a CRD.
-            if place is None or (namespace and place.namespace != namespace and place != KUBE_SYSTEM):
+            if place is None or (place.resource == "events" and place != root):
                 continue
-            if place.resource == "events" and place != self._place:
+            # An object in a namespace has all its dependents there.
+            if root.namespace and place.namespace != home and place != KUBE_SYSTEM:
                 continue
-            one = self._objects[place] = read_object(place, pair)
-            if not why_never_restored(one):
-                self._values.execute("INSERT OR IGNORE INTO pairs VALUES (?, ?)", (pair.key, pair.value))
+            if is_decoded := place.namespace in ("", home):
+                self._objects[place] = read_object(place, pair)
+            row = pair.key, None if is_decoded else place.namespace, pair.SerializeToString()
+            self._values.execute("INSERT OR IGNORE INTO pairs VALUES (?, ?, ?)", row)
+
+    def _select(self) -> list[KubeObject]:
+        """Select the members, after decoding the other namespaces that can have some."""
+        root, query = self.root, "SELECT pair FROM pairs WHERE undecoded_namespace"
+        if root.place.resource == CRDS or any(
+            not one.place.namespace for one in select(root, self._objects.values()) if one is not root
+        ):
+            rows = self._values.execute(f"{query} IS NOT NULL")
+        else:  # only a reference to the root leads elsewhere, and each format spells its uid out
+            referring = "SELECT undecoded_namespace FROM pairs WHERE instr(pair, ?)"
+            rows = self._values.execute(f"{query} IN ({referring})", (root.uid.encode(),))
+        for pair in (KeyValue.FromString(data) for (data,) in rows):
+            if (place := self._registry.layout.place(pair.key)) is not None:
+                self._objects[place] = read_object(place, pair)
+        return select(root, self._objects.values())

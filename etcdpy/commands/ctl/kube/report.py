@@ -10,6 +10,7 @@ from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.report import PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import archive_flags
+from etcdpy.commands.ctl.kube.controllers import START_COMMAND
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.selection import needs_stop
 from etcdpy.foundation.escaping import printable
@@ -74,7 +75,8 @@ class UndeleteReport(PlanReport):
         yield f"{self.done}: {share}{count_text(planned, 'object')}{where}."
         if self.needs_stop and restored == planned:
             when = "When you have dealt with what was left out," if self.find_conflict() else "Now"
-            yield f"{when} start the controller manager on each node, and then the operators."
+            yield f"{when} start the controller manager on each node, and then the operators. With kubeadm:"
+            yield f"  {START_COMMAND}"
 
     def _list_writes(self, keys_max: int | None) -> None:
         names = defaultdict(list)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 def open_snapshot(path: Path, layout: Layout, *, needs_digest: bool) -> Iterator[Snapshot]:
     """Check a snapshot, and keep it open. Raises CommandError."""
     try:
-        with open_backup(path, needs_digest=needs_digest) as contents:
+        with open_backup(path, needs_digest=needs_digest, releases_pages=True) as contents:
             yield Snapshot(contents, layout)
     except OSError as error:
         raise CommandError(f"cannot read the snapshot {path}: {error.strerror or error}") from error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.errors import CommandError
@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.kube.layout import Layout
+
+# Controllers delete these soon after an undelete, and nothing is lost without them.
+_SHORT_LIVED: Final = ("endpointslices", "jobs")
 
 
 def undelete(arguments: Sequence[str], options: Options) -> None:
@@ -95,14 +98,17 @@ def _decide(registry: Registry, past: Past, options: Options) -> tuple[int, Deci
 def _note_second_deletions(registry: Registry, decision: Decision, returned_at: int) -> None:
     """Tell an interrupted run from a finished one, after which the controllers have cleaned up."""
     search = DeletionSearch(registry.history, registry.layout, with_events=False)
-    search.read(1, returned_at)
+    is_compacted = search.read(1, returned_at).begins_after > returned_at
     gone = {one.subject.uid or one.subject.digest for one in search.deletions()}
     again = [one for one in decision.create if (one.uid or one.digest) in gone]
-    amount = count_text(len(again), "object")
-    if again == decision.create and all(map(is_routine, again)):
+    has_evidence = again == decision.create
+    is_harmless = is_compacted and all(one.place.resource in _SHORT_LIVED for one in decision.create)
+    if (has_evidence or is_harmless) and all(map(is_routine, decision.create)):
+        amount = count_text(len(decision.create), "object")
         decision.create = []
         decision.notes.append(f"Since the undelete, Kubernetes has replaced or cleaned up {amount}.")
     elif again:
+        amount = count_text(len(again), "object")
         text = f"this includes {amount} deleted again after an earlier undelete, such as {again[0].place}"
         decision.notes.append(f"Warning: {text}.")
 
