@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import io
+import re
+import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -31,7 +34,6 @@ from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 Content = dict[bytes, dict[bytes, bytes]]
 
@@ -349,3 +351,15 @@ def test_empty_file_is_refused(tmp_path: Path) -> None:
         BoltFile.open(path)
     with pytest.raises(CorruptFile):
         check_digest(path)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_released_pages_leave_the_resident_memory(tmp_path: Path) -> None:
+    path, records = tmp_path / "db", {b"%03d" % number: bytes([number]) * 100_000 for number in range(200)}
+    with path.open("w+b") as file:
+        write_file(file, buckets_of({b"key": records}))
+    with BoltFile.open(path) as reader:
+        reader.releases_pages = True
+        assert dict(reader.items(b"key")) == records
+        entry = Path("/proc/self/smaps").read_text().partition(str(path.resolve()))[2]
+    assert int(re.findall(r"Rss: +(\d+) kB", entry)[0]) < 10_000

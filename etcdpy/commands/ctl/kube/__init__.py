@@ -7,7 +7,7 @@ deletions           pure: pairs deletion marks with deletions, and groups what w
 selection           pure: what belongs to an object, and the order of writes
 decision            pure: which objects to create, and why the others are left out
 search              finds deletions in the cluster's history; `archive` does so in a backup
-past, snapshot      read the objects before a deletion; `live` reads today's
+past, live          read the objects before a deletion, and the present ones
 controllers         finds out whether the controller manager is running
 report              the preview and the result of `undelete`
 in_history          what `history` adds for these keys; `in_rollback` guards `rollback`

@@ -7,7 +7,10 @@ deleted when the contents or dependents are gone. A deletion *begins* with its f
 from __future__ import annotations
 
 from collections import defaultdict
+from copy import copy
 from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
@@ -89,6 +92,12 @@ def pair_steps(steps: Iterable[Step]) -> list[Deletion]:
             began = 0 if before.is_terminating else revision
             found.append(Deletion(before, began, 0 if is_mark else revision, time_ns))
     return found[::-1]
+
+
+def find_deletions(place: Place, versions: Iterable[KeyValue]) -> list[Deletion]:
+    """Return the deletions among the consecutive writes of one key, newest first."""
+    steps = (read_step(place, after, partial(copy, before)) for before, after in pairwise(versions))
+    return pair_steps(filter(None, steps))
 
 
 def choose_deletion(deletions: Sequence[Deletion], current: KubeObject | None) -> Deletion | None:

@@ -14,7 +14,7 @@ from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING
-from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion
+from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion, find_deletions
 from etcdpy.commands.ctl.kube.kinds import CRDS, NAMESPACES
 from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
 from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
@@ -153,24 +153,23 @@ class Past:
     def _load_snapshot(self) -> None:
         if not is_unix():
             raise CommandError(NEEDS_UNIX.format("--from-snapshot"))
-        from etcdpy.commands.ctl.kube.snapshot import open_snapshot
+        from etcdpy.commands.utl.snapshot_keys import open_snapshot
 
-        path, needs_digest = (
-            Path(self._options.text("from-snapshot")),
-            not self._options.is_set("skip-hash-check"),
-        )
+        path, layout = Path(self._options.text("from-snapshot")), self._registry.layout
+        needs_digest = not self._options.is_set("skip-hash-check")
         moment = self.deleted_at - 1 if self.deleted_at else None
         with (
-            open_snapshot(path, self._registry.layout, needs_digest=needs_digest) as snapshot,
+            open_snapshot(path, needs_digest=needs_digest) as snapshot,
             Progress("Reading the snapshot", in_bytes=False),
         ):
-            self._copy(snapshot.pairs(moment))
+            self._copy(snapshot.pairs(layout.prefix, moment))
             self._check_cluster()
             root = self._objects.get(self._place)
             if root is None or root.is_terminating:
                 problem = f"{self._place} is {'not' if root is None else 'terminating'} in the snapshot."
                 advice = "Take one from before the deletion"
-                if deletions := snapshot.deletions(self._place):
+                deletions = find_deletions(self._place, snapshot.versions(layout.key(self._place)))
+                if deletions and deletions[0].began > snapshot.compacted:
                     advice = f"The snapshot's history has it: pass --deleted-at={deletions[0].began}"
                 raise CommandError(" ".join([problem, *self._registry.prefix_hints(), advice]))
         self.revision = moment or snapshot.revision
