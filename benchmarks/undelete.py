@@ -1,10 +1,10 @@
 """Measures `etcdpyctl kube` after the deletion of one namespace among ten.
 
-    python -m benchmarks.undelete [--objects 100000] [--server etcdpy|etcd] [--save undelete]
+    python -m benchmarks.undelete [--objects 100000] [--server etcdpy|etcd] [--write] [--save undelete]
 
 One member runs with its default flags, and etcdpy also with a backup. The objects have about 2 kB, a tenth of
 them are JSON, and more than half have an owner. The history begins just before the deletion, as it does under
-an API server. The previews are dry runs.
+an API server. The previews are dry runs. With --write, a last run creates the objects.
 """
 
 from __future__ import annotations
@@ -56,7 +56,9 @@ def store(client: Client, objects: Iterable[Stored]) -> int:
     return client.call(rpcs.TXN, request).header.revision
 
 
-def measure(server: Server, client: Client, directory: Path, count: int, url: str) -> dict[str, object]:
+def measure(
+    server: Server, client: Client, directory: Path, count: int, url: str, *, writes: bool
+) -> dict[str, object]:
     """Return the costs of each command. `url` is that of the archive, or empty."""
     output, snapshot, costs = directory / "output", directory / "snapshot.db", {}
     numbers = range(count // len(NAMESPACES) // APPLICATION_OBJECTS)
@@ -84,7 +86,10 @@ def measure(server: Server, client: Client, directory: Path, count: int, url: st
             server, output, "kube", "deleted", "--limit=1", f"--from-backup={url}"
         )
         undelete("preview_from_backup", "--dry-run", f"--from-backup={url}")
-    undelete("undelete_from_snapshot", "--yes", "--controller-manager-stopped", f"--from-snapshot={snapshot}")
+    if writes:
+        undelete(
+            "undelete_from_snapshot", "--yes", "--controller-manager-stopped", f"--from-snapshot={snapshot}"
+        )
     return costs
 
 
@@ -92,6 +97,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--objects", type=int, default=100_000)
     parser.add_argument("--server", choices=("etcdpy", "etcd"), default="etcdpy")
+    parser.add_argument("--write", action="store_true")
     parser.add_argument("--save", metavar="NAME", help="write the result to benchmarks/results/NAME.json")
     options = parser.parse_args()
     kind = candidate_kind("etcdpy") if options.server == "etcdpy" else reference_kind()
@@ -101,7 +107,7 @@ def main() -> None:
             Server(kind, Path(name), [f"--backup-url={url}"] if url else []) as server,
             Client(server.endpoint, timeout=60) as client,
         ):
-            costs = measure(server, client, Path(name), options.objects, url)
+            costs = measure(server, client, Path(name), options.objects, url, writes=options.write)
     result = {"machine": machine(), "server": options.server, "objects": options.objects, "commands": costs}
     print(json.dumps(result, indent=2))
     if options.save:

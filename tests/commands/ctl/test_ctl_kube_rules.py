@@ -207,6 +207,12 @@ DECISIONS = {
     "reclaimed volume": ([BARE_CLAIM], [volume(CLAIM, "Delete")], [CLAIM], "volume-deleted!"),
     "taken volume": ([BARE_CLAIM], [volume(CLAIM.but(life=2))], [CLAIM], "volume-taken!"),
     "address": ([SERVICE, ENDPOINTS], [service("a/b", "fd00::5")], [], "address-taken!"),
+    "cause first": (
+        [SERVICE, SETTINGS.but(owners=(SERVICE,))],
+        [SERVICE.but(path="a/b")],
+        [],
+        "address-taken! owner-missing!",
+    ),
     "node port": ([SERVICE], [service("a/b", "10.96.0.6", node_port=30001)], [], "address-taken!"),
     "health port": ([SERVICE], [service("a/b", "10.96.0.6", health_port=30001)], [], "address-taken!"),
     "headless": ([service("shop/web", "None")], [service("a/b", "None")], [SERVICE], ""),
@@ -256,13 +262,16 @@ def test_a_flag_overrides_the_checks_of_readability(name):
         (REPLICA_SET, [SHOP, DEPLOYMENT.marked], "its owner deployment/web is gone"),
         (POD, [SHOP, REPLICA_SET], "its controller makes a new pod"),
         (volume(CLAIM, "Delete"), [], "would reclaim"),
+        (volume(CLAIM, "Delete"), [CLAIM], "would delete the disk"),
     ],
 )
 def test_refusal(root, now, text):
     assert text in decided(root, [], now).refusal.text
 
 
-@pytest.mark.parametrize("root", [JOB, BARE_POD, ENCRYPTED, volume(CLAIM, "Delete"), ENDPOINTS])
+@pytest.mark.parametrize(
+    "root", [JOB, BARE_POD, ENCRYPTED, VOLUME, volume(CLAIM, "Delete", "Bound"), ENDPOINTS]
+)
 def test_an_object_returns_by_name(root):
     assert decided(root, [], [SHOP, CLAIM, OTHER_SECRET]).create == [root.read()]
 

@@ -28,9 +28,8 @@ QUIET_DURATIONS: Final = 1.6
 POLL_S: Final = 0.2
 START_COMMAND: Final = "mv /etc/kubernetes/kube-controller-manager.yaml /etc/kubernetes/manifests/"
 HOW_TO_STOP: Final = (
-    "Stop it on each control plane node. With kubeadm:\n"
-    "  mv /etc/kubernetes/manifests/kube-controller-manager.yaml /etc/kubernetes/\n"
-    "The API server and all workloads keep running"
+    "Stop it on each control plane node; the API server and all workloads keep running. With kubeadm:\n"
+    "  mv /etc/kubernetes/manifests/kube-controller-manager.yaml /etc/kubernetes/"
 )
 
 
@@ -63,15 +62,15 @@ class ControllerManager:
             holder = printable(self._detail("holder")) or "it"
             text = f"controller manager is running: {holder} renews its Lease. {HOW_TO_STOP}"
             if not has_terminal():
-                raise CommandError(f"the {text}. {advice}")
-            _say(f"The {text}.\nWaiting until its Lease has expired. Ctrl-C cancels.")
+                raise CommandError(f"the {text}\n{advice}")
+            _say(f"The {text}\nWaiting until its Lease has expired. Ctrl-C cancels.")
             while self._wait_for_renewal():
                 pass
         if self._pair is None and not self._registry.client.options.is_set("controller-manager-stopped"):
             text = f"controller manager has no Lease, so nothing shows whether it is running. {HOW_TO_STOP}"
             if not has_terminal():
-                raise CommandError(f"the {text}. Then pass --controller-manager-stopped")
-            if not is_confirmed(f"The {text}.\nIs it stopped on each node?"):
+                raise CommandError(f"the {text}\nThen pass --controller-manager-stopped")
+            if not is_confirmed(f"The {text}\nIs it stopped on each node?"):
                 raise CommandError("the answer was not yes")
 
     def _wait_for_renewal(self) -> bool:

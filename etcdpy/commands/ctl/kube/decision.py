@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Hashable, Iterator, Sequence
 
 SILENT: Final = "silent"
-NAME_TAKEN: Final = "name-taken"
+OWNER_MISSING: Final = "owner-missing"
 STILL_TERMINATING: Final = "it is still terminating. Wait until it is gone, or see which finalizer holds it"
 _OVERRIDE: Final = "which can break every list of its kind; --allow-unreadable writes it anyway"
 # A new object with the same name does not have the old one's data.
@@ -68,6 +68,7 @@ def decide(
         if omission := _check_volume_of(one, live):
             omitted[omission.subject.place] = omission
     named = [omitted[place] for place in sorted(omitted) if omitted[place].reason != SILENT]
+    named.sort(key=lambda one: one.reason == OWNER_MISSING)  # causes before their consequences
     return Decision(create, len(kept) - len(create), named, list(_notes(root, kept, live)))
 
 
@@ -121,6 +122,12 @@ class _Rules:
         if claim and claim not in self._live_handles and one.detail("policy") in _RECLAIMING:
             text = "Kubernetes would reclaim the deleted volume and its disk; undelete its claim first"
             return Omission(one, "volume-deleted", text)
+        if _is_reclaimed(one):  # a CSI provisioner looks only at the phase, and it is not stopped
+            text = (
+                "the volume was Released, so its provisioner would delete the disk. "
+                "For its Bound version, pass the revision of its claim's deletion as --deleted-at"
+            )
+            return Omission(one, "volume-deleted", text)
         return None
 
     def _check_key(self, one: KubeObject) -> Omission | None:
@@ -170,12 +177,12 @@ class _Rules:
         if cause is None:
             owner = f"{one.owners[0].kind.lower()}/{one.owners[0].name}"
             text = f"its owner {owner} is gone, so the garbage collector would delete it; undelete the owner"
-            return Omission(one, "owner-missing", text)
+            return Omission(one, OWNER_MISSING, text)
         text = f"its owner {cause.subject.place} is left out"
         if cause.reason == SILENT:
             return Omission(one, SILENT, text, is_failure=False)
         is_lost = one.place.resource in _IRREPLACEABLE and not _runs_once(cause.subject)
-        return Omission(one, "owner-missing", text, cause.is_failure or is_lost)
+        return Omission(one, OWNER_MISSING, text, cause.is_failure or is_lost)
 
 
 def _runs_once(one: KubeObject) -> bool:
@@ -190,7 +197,7 @@ def _check_name(one: KubeObject, current: KubeObject) -> Omission | None:
     text = f"its name is in use by another object, with uid {current.uid}"
     if not (one.uid and current.uid):
         text = "its name is in use by another value. That may be a later version, but no uid can be compared"
-    return Omission(one, NAME_TAKEN, text, one.place.resource in _IRREPLACEABLE)
+    return Omission(one, "name-taken", text, one.place.resource in _IRREPLACEABLE)
 
 
 def _check_unnamed(one: KubeObject) -> Omission | None:
@@ -221,11 +228,14 @@ def _check_volume_of(claim: KubeObject, live: Live) -> Omission | None:
     if volume.detail("claim_name") and volume.detail("claim_uid") != claim.uid:
         text = f"the volume's claimRef names another claim, so {claim.place} will be Lost"
         return Omission(subject, "volume-taken", text)
-    is_reclaimed = volume.detail("policy") in _RECLAIMING and volume.detail("phase") in ("Released", "Failed")
-    if volume.is_terminating or is_reclaimed:
+    if volume.is_terminating or _is_reclaimed(volume):
         text = f"the volume of {claim.place} is being deleted, and its disk may be gone"
         return Omission(subject, "volume-deleted", text)
     return None
+
+
+def _is_reclaimed(volume: KubeObject) -> bool:
+    return volume.detail("policy") in _RECLAIMING and volume.detail("phase") in ("Released", "Failed")
 
 
 def _addresses(service: KubeObject) -> list[str]:

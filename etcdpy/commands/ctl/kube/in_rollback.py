@@ -58,6 +58,6 @@ class EndangeredObjects:
                 if ControllerManager(Registry(self._client, layout)).is_running():
                     raise CommandError(
                         "the controller manager is running, and its garbage collector would delete objects "
-                        f"between the transactions. {HOW_TO_STOP}. "
+                        f"between the transactions. {HOW_TO_STOP}\n"
                         "Then use `etcdpyctl kube undelete`, or run this command again"
                     )
