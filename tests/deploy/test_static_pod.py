@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from functools import partial
 from typing import TYPE_CHECKING
@@ -35,13 +36,10 @@ def write_certificates(directory: Path) -> Tls:
 
 
 def replaced(arguments: Iterable[str], replacements: dict[str, str]) -> list[str]:
-    result = []
-    for argument in arguments:
-        for old, new in replacements.items():
-            assert old in " ".join(arguments), old
-            argument = argument.replace(old, new)
-        result.append(argument)
-    return result
+    """Replace in one pass, because a new port such as 23815 can begin like an old one."""
+    assert [old for old in replacements if old not in " ".join(arguments)] == []
+    pattern = "|".join(map(re.escape, replacements))
+    return [re.sub(pattern, lambda old: replacements[old[0]], one) for one in arguments]
 
 
 @pytest.mark.cluster
