@@ -44,6 +44,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
     - --watch-progress-notify-interval=5s
+    - --compact-on-quota=true
     ports:
     - name: probe-port
       containerPort: 2381

@@ -20,13 +20,14 @@ from tests.support.programs import conda_program, etcdpy_command
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from tests.deploy.pods import Pod
 
 PROGRAMS = {
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",
+    "kubeadm": "kubernetes-server",
     "kubectl": "kubernetes-client",
 }
 POLL_SECONDS = 0.3
@@ -40,12 +41,14 @@ def path_with_programs() -> str:
 
 @contextlib.contextmanager
 def running_control_plane(
-    directory: Path, store: str = "", controllers: str = "statefulset"
+    directory: Path, store: str = "", controllers: str = "statefulset", flags: Sequence[str] = ()
 ) -> Iterator[str]:
     """Write `directory/kubeconfig`, and yield a URL at which the API needs no credentials.
 
     Args:
         store: the client URLs of a running cluster. By default, a member is started.
+        controllers: if empty, no controller manager is started.
+        flags: further flags of the API server.
     """
     client, peer, secure, proxy = free_ports(4)
     authority = Authority(directory / "control-plane")
@@ -83,22 +86,24 @@ def running_control_plane(
             f"--service-account-signing-key-file={identity.key}",
             *("--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount"),
             "--endpoint-reconciler-type=none",
+            *flags,
         )
         start("kubectl", "--kubeconfig=kubeconfig", "proxy", f"--port={proxy}")
-        eventually(lambda: call(f"{url}/api/v1/namespaces/default"), 60)
-        start(
-            *("kube-controller-manager", "--kubeconfig=kubeconfig", f"--controllers={controllers}"),
-            *("--leader-elect=false", "--secure-port=0"),
-        )
+        eventually(lambda: call(f"{url}/api/v1/namespaces/default"), 120)
+        if controllers:
+            start(
+                *("kube-controller-manager", "--kubeconfig=kubeconfig", f"--controllers={controllers}"),
+                *("--leader-elect=false", "--secure-port=0"),
+            )
         yield url
 
 
-def call(url: str, patch: object = None) -> Any:
-    """Read an object, or patch it."""
+def call(url: str, body: object = None, method: str = "PATCH") -> Any:
+    """Read an object, or send `body`."""
     request = Request(url)
-    if patch is not None:
-        headers = {"Content-Type": "application/strategic-merge-patch+json"}
-        request = Request(url, json.dumps(patch).encode(), headers, method="PATCH")
+    if body is not None:
+        form = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        request = Request(url, json.dumps(body).encode(), {"Content-Type": form}, method=method)
     with build_opener(ProxyHandler({})).open(request, timeout=30) as response:
         return json.load(response)
 

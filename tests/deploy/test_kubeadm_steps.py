@@ -19,6 +19,7 @@ from tests.support.server import Server
 PAGE = (DEPLOY / "kubeadm/README.md").read_text()
 BLOCKS = [textwrap.dedent(block) for block in re.findall(r"```(?:ba)?sh\n([^`]+)", PAGE)]
 CONVERT = next(block for block in BLOCKS if "utl import" in block)
+BACK = CONVERT.strip().rpartition("\n")[0] + "\n" + next(block for block in BLOCKS if "utl export" in block)
 # Each command counts as a step. At the step $AT, the command $TROUBLE runs before it.
 # `mv` refuses the data directory itself, as it does a mount point.
 NODE = """
@@ -90,6 +91,18 @@ def test_conversion_can_be_repeated_after_trouble_at_any_step(tmp_path, trouble,
     assert list(node.data.parent.iterdir()) == [node.data]
 
 
+def test_only_etcdpy_gets_its_own_flags(tmp_path):
+    node = Node(tmp_path)
+    (node.data / "member").mkdir()
+    node.manifest.write_text(original := "  - etcd\n  - --name=a\nimage: etcd-image\n")
+    tool = "etcdutl() { mkdir -p /var/lib/etcd/unfinished-$1/member; }\n"
+    assert node.paste(tool + CONVERT) == 0
+    assert node.manifest.read_text().startswith("  - etcd\n  - --compact-on-quota=true\n  - --name=a\n")
+    node.manifest.write_text(node.manifest.read_text() + "  - --join=https://node2:2379\n")
+    assert node.paste(tool + BACK) == 0
+    assert node.manifest.read_text() == original
+
+
 def test_a_log_on_another_disk_is_refused_before_the_member_stops(tmp_path):
     node = Node(tmp_path)
     (node.data / "member").mkdir()
@@ -110,10 +123,8 @@ def test_check_fails_while_etcd_runs(tmp_path, build, code):
 def test_real_member_is_converted_and_goes_back(tmp_path, reference, candidate):
     node = Node(tmp_path)
     tool = f'etcdutl() {{ {sys.executable} -m etcdpy.commands.utl.main "$@"; }}\n'
-    function = CONVERT.strip().rpartition("\n")[0]
-    back = function + "\n" + next(block for block in BLOCKS if "utl export" in block)
     server = Server(reference, tmp_path, [f"--data-dir={node.data}"])
-    for count, (kind, commands) in enumerate([(reference, ""), (candidate, CONVERT), (reference, back)], 1):
+    for count, (kind, commands) in enumerate([(reference, ""), (candidate, CONVERT), (reference, BACK)], 1):
         assert node.paste(tool + commands) == 0
         server.kind = kind
         with server, Client(server.endpoint) as client:

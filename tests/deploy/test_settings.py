@@ -38,6 +38,7 @@ def test_static_pod_has_valid_flags() -> None:
     program, *flags = container["command"]
     assert program == "etcd"
     assert valid_config(flags, {}).name == "node1"
+    assert valid_config(flags, {}).compact_on_quota
 
 
 def test_stateful_set_has_valid_variables() -> None:

@@ -9,13 +9,19 @@ from tests.manual.page import ROOT, BadPage, script_of
 
 PAGES = [ROOT / "docs" / "start.md", *sorted((ROOT / "docs" / "operate").glob("*.md"))]
 SIGNPOSTS = ("repair",)  # earlier releases link to this page, which only leads to others
-TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in SIGNPOSTS}
+ON_NODES = ("control-plane",)  # tests/kubernetes runs its commands
+TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in SIGNPOSTS + ON_NODES}
 SLOW = "<!-- slow -->"
 
 
 @pytest.mark.parametrize("name", TEXTS)
 def test_page_follows_the_rules(name):
     assert "etcdpy" in script_of(TEXTS[name]), "the page runs no command"
+
+
+@pytest.mark.parametrize("name", ON_NODES)
+def test_page_for_nodes_follows_the_rules(name):
+    script_of((ROOT / f"docs/operate/{name}.md").read_text())
 
 
 @pytest.mark.external
