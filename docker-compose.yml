@@ -14,6 +14,10 @@
 # In `.env`, ETCD_ENABLE_CONSOLE=true turns on the web console, and ETCDPY_PURE=1 builds the image without compiling.
 # ETCD_ROOT_PASSWORD gives a new cluster authentication. deploy/compose/settings.env lists the other settings.
 #
+# Without compaction, the history fills the quota in the end (docs/operate/space.md). This line in `.env` keeps one hour:
+#
+#   ETCD_AUTO_COMPACTION_RETENTION=1h
+#
 # Without Docker the same cluster is `python -m etcdpy.testing.cluster`.
 
 x-member: &member

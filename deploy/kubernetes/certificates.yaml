@@ -1,19 +1,13 @@
-# Certificates for etcd.yaml, issued and renewed by cert-manager. Members load a renewed certificate by themselves.
+# Certificates for etcd.yaml, issued and renewed by cert-manager. Members load renewed ones by themselves.
 #
-# Without cert-manager, create the Secrets `etcd-member` and `etcd-client` yourself, each with `tls.crt`, `tls.key`
-# and `ca.crt`, for the names and usages below.
+# Without cert-manager, create the Secrets `etcd-member` and `etcd-client` yourself, each with `tls.crt`,
+# `tls.key` and `ca.crt`, for the names and usages below.
+#
+# Generated from deploy/helm/etcdpy by `python -m tests.deploy.generate`.
 apiVersion: v1
 kind: Namespace
 metadata:
   name: etcd
----
-apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: self-signed
-  namespace: etcd
-spec:
-  selfSigned: {}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -32,15 +26,6 @@ spec:
     algorithm: ECDSA
     size: 256
 ---
-apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: etcd-ca
-  namespace: etcd
-spec:
-  ca:
-    secretName: etcd-ca
----
 # All members share this certificate. A member is a client of the other members, so it needs both usages.
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -51,7 +36,7 @@ spec:
   secretName: etcd-member
   issuerRef:
     name: etcd-ca
-  commonName: etcd-member
+  commonName: "etcd-member"
   usages: [digital signature, server auth, client auth]
   dnsNames:
   - "*.etcd.etcd.svc"
@@ -77,3 +62,20 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: self-signed
+  namespace: etcd
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: etcd-ca
+  namespace: etcd
+spec:
+  ca:
+    secretName: etcd-ca

@@ -1,6 +1,8 @@
 # A cluster of three members with TLS. deploy/README.md says how to apply it.
 #
 # Clients use https://etcd-client.etcd.svc:2379 with the certificate in the Secret `etcd-client`.
+#
+# Generated from deploy/helm/etcdpy by `python -m tests.deploy.generate`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -71,11 +73,11 @@ spec:
       # Kubernetes' service variables would start with ETCD_, and be mistaken for settings.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 2379
-        runAsGroup: 2379
         fsGroup: 2379
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 2379
+        runAsNonRoot: true
+        runAsUser: 2379
         seccompProfile:
           type: RuntimeDefault
       topologySpreadConstraints:
@@ -89,7 +91,12 @@ spec:
       - name: etcd
         image: etcdpy
         imagePullPolicy: IfNotPresent
-        # Only the first three pods add and replace themselves, because scaling down removes no member. A pod that was
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+        # Only the first 3 pods add and replace themselves, because scaling down removes no member. A pod that was
         # added with `etcdctl member add` must start with the URLs of all members. The file `force-new-cluster` is the
         # marker of docs/operate/lost-quorum.md; `force-new-cluster.once` tells the member that the flag is temporary.
         command:
@@ -117,8 +124,8 @@ spec:
         - secretRef:
             name: etcd-backup
             optional: true
-        # ETCD_INITIAL_CLUSTER_STATE=existing in a cluster with more than three pods (docs/operate/grow.md). The first
-        # three then never bootstrap an empty cluster, even if they lose their data while the others are down.
+        # ETCD_INITIAL_CLUSTER_STATE=existing in a cluster with more than 3 pods (docs/operate/grow.md). The first
+        # 3 then never bootstrap an empty cluster, even if they lose their data while the others are down.
         - configMapRef:
             name: etcd-existing
             optional: true
@@ -137,7 +144,7 @@ spec:
           value: "https://etcd-0.etcd.etcd.svc:2379,\
             https://etcd-1.etcd.etcd.svc:2379,\
             https://etcd-2.etcd.etcd.svc:2379"
-        # Leads to any pod that is ready, also to a survivor beyond the first three.
+        # Leads to any pod that is ready, also to a survivor beyond the first 3.
         - name: ETCD_JOIN_OPTIONAL_URLS
           value: https://etcd-client.etcd.svc:2379
         # With authentication, a member needs the root password to replace itself. Create this Secret to provide it.
@@ -176,7 +183,7 @@ spec:
         # Client certificates come from the same CA, so the peer port accepts only the members' common name. The
         # alternative is a reverse DNS lookup for each connection.
         - name: ETCD_PEER_CERT_ALLOWED_CN
-          value: etcd-member
+          value: "etcd-member"
         - name: ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION
           value: "true"
         # For `kubectl exec etcd-0 -- etcdctl ...`, and for the start script above.
@@ -188,6 +195,8 @@ spec:
           value: /etc/etcd/tls.crt
         - name: ETCDCTL_KEY
           value: /etc/etcd/tls.key
+        # Without compaction, the history fills the quota in the end (docs/operate/space.md). This line keeps one hour:
+        # - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 1h}
         ports:
         - name: client
           containerPort: 2379
@@ -217,11 +226,6 @@ spec:
           requests:
             cpu: 250m
             memory: 256Mi
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities:
-            drop: [ALL]
         volumeMounts:
         - name: data
           mountPath: /var/lib/etcd

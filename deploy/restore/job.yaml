@@ -1,6 +1,7 @@
-# Restores the member etcd-0 of ../kubernetes/etcd.yaml from its continuous backup. The other pods then join it.
+# Restores the member etcd-0 of ../kubernetes/etcd.yaml from its continuous backup. The other pods join it.
 # docs/operate/drills.md has the steps; the StatefulSet must be scaled to 0.
 #
+# Generated from deploy/helm/etcdpy by `python -m tests.deploy.generate`.
 # The claim is the one that the StatefulSet creates. It is repeated here in case it was lost.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -24,19 +25,25 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
+      # Kubernetes' service variables would start with ETCD_, and be mistaken for settings.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 2379
-        runAsGroup: 2379
         fsGroup: 2379
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 2379
+        runAsNonRoot: true
+        runAsUser: 2379
         seccompProfile:
           type: RuntimeDefault
       containers:
       - name: restore
         image: etcdpy
         imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
         # The member's old data, if there is any, is moved aside only after the restore has succeeded.
         command:
         - sh
@@ -56,21 +63,13 @@ spec:
         envFrom:
         - secretRef:
             name: etcd-backup
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities:
-            drop: [ALL]
         volumeMounts:
-        - name: data
-          mountPath: /var/lib/etcd
+        - {name: data, mountPath: /var/lib/etcd}
         - name: identity
           mountPath: /etc/etcd
           readOnly: true
       volumes:
-      - name: data
-        persistentVolumeClaim:
-          claimName: data-etcd-0
+      - {name: data, persistentVolumeClaim: {claimName: data-etcd-0}}
       - name: identity
         secret:
           secretName: etcd-backup-identity

@@ -1,8 +1,10 @@
 # Recovers the cluster of ../kubernetes/etcd.yaml from the data in its claims and from its continuous backup.
 # docs/operate/lost-quorum.md has the steps; the StatefulSet must be scaled to 0.
 #
-# List each claim that exists under `volumeMounts` and `volumes`. The one with the lowest number gets the new member.
-# Each keeps its old data as data.before-TIME.
+# List each claim that exists under `volumeMounts` and `volumes`. The one with the lowest number gets the new
+# member. Each keeps its old data as data.before-TIME.
+#
+# Generated from deploy/helm/etcdpy by `python -m tests.deploy.generate`.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -14,19 +16,25 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
+      # Kubernetes' service variables would start with ETCD_, and be mistaken for settings.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 2379
-        runAsGroup: 2379
         fsGroup: 2379
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 2379
+        runAsNonRoot: true
+        runAsUser: 2379
         seccompProfile:
           type: RuntimeDefault
       containers:
       - name: recover
         image: etcdpy
         imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
         # Old data is called data.moving-TIME until the new member is in place, so an interrupted job can be repeated.
         command:
         - sh
@@ -62,11 +70,6 @@ spec:
         - secretRef:
             name: etcd-backup
             optional: true
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities:
-            drop: [ALL]
         volumeMounts:
         - {name: etcd-0, mountPath: /claims/etcd-0}
         - {name: etcd-1, mountPath: /claims/etcd-1}

@@ -108,6 +108,12 @@ def call(url: str, body: object = None, method: str = "PATCH") -> Any:
         return json.load(response)
 
 
+def shell_functions(pods: list[Pod]) -> str:
+    """Return replacements for `kubectl exec`, which needs a real kubelet, and for the wait for DNS caches."""
+    cases = "".join(f'exec/{pod.name}) shift 5; {pod.exec_prefix()} "$@" ;; ' for pod in pods)
+    return f'kubectl() {{ case $3/$4 in {cases}*) command kubectl "$@"; esac; }}; sleep() {{ :; }}\n'
+
+
 class Kubelet:
     """Starts a process for each new pod during a `with` block, and reports whether it is ready.
 
@@ -135,7 +141,10 @@ class Kubelet:
 
     def _follow(self) -> None:
         while not self._ended.wait(POLL_SECONDS):
-            ready = [self._update(one) for one in call(self._url)["items"]]
+            found = call(self._url)["items"]
+            for name in self.uids.keys() - {one["metadata"]["name"] for one in found}:
+                self._pods[name].stop()
+            ready = [self._update(one) for one in found]
             self.unready_max = max(self.unready_max, len(self.uids) - sum(ready))
 
     def _update(self, found: Any) -> bool:

@@ -10,11 +10,16 @@ import yaml
 
 DEPLOY = Path(__file__).parent.parent.parent / "deploy"
 MANIFESTS = sorted(DEPLOY.glob("*/*.yaml"))
+LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 def objects(path: Path) -> dict[tuple[str, str], Any]:
     """Return the objects of a manifest by kind and name."""
-    documents = yaml.safe_load_all(path.read_text())
+    return parse_objects(path.read_text())
+
+
+def parse_objects(text: str) -> dict[tuple[str, str], Any]:
+    documents = filter(None, yaml.load_all(text, LOADER))
     return {(one["kind"], one["metadata"]["name"]): one for one in documents}
 
 
@@ -27,15 +32,24 @@ def stateful_set() -> Any:
 
 
 def environment(container: Any, pod_name: str) -> dict[str, str]:
-    """Return the variables of a container. `$(NAME)` is the value of an earlier variable."""
+    """Return the variables of a container."""
     values: dict[str, str] = {}
-    for variable in container["env"]:
+    for variable in container.get("env", []):
         if variable.get("valueFrom", {}).get("secretKeyRef", {}).get("optional"):
             continue
         # The only field that our manifests refer to is the pod's name.
         text = variable.get("value", pod_name)
-        values[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], text)
+        values[variable["name"]] = expand(text, values)
     return values
+
+
+def expand(text: str, variables: dict[str, str]) -> str:
+    """Replace `$(NAME)` if that variable exists, and `$$` with `$`."""
+    return re.sub(
+        r"\$\$|\$\(([^)]*)\)",
+        lambda found: "$" if found[1] is None else variables.get(found[1], found[0]),
+        text,
+    )
 
 
 def probe_port(container: Any, probe: str) -> int:

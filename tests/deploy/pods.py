@@ -6,16 +6,19 @@ on which it listens and the directories of data and certificates are not those o
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import os
 import shlex
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
-from tests.deploy.manifests import DEPLOY, environment, objects, probe_port, stateful_set
+from tests.deploy.manifests import DEPLOY, environment, expand, objects, probe_port, stateful_set
 from tests.support.groups import needs
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment
@@ -40,6 +43,8 @@ def can_mount() -> bool:
 
 NEEDS_MOUNTS = needs(lambda: "" if can_mount() else "needs root and unshare")
 PODS = 4
+# Like the address of a service without a ready pod, it refuses connections and belongs to no member.
+NO_POD = f"{SUBNET}.100"
 ETCDPYUTL = Path(sys.executable).parent / "etcdpyutl"
 CONTAINER = stateful_set()["template"]["spec"]["containers"][0]
 SECONDS_MAX = 30.0
@@ -48,7 +53,7 @@ SECONDS_MAX = 30.0
 class Pod:
     """A pod with its data. It can be started again after its process has ended."""
 
-    def __init__(self, name: str, address: str, directory: Path) -> None:
+    def __init__(self, name: str, address: str, directory: Path, container: Any) -> None:
         self.name = name
         self.address = address
         self.data = directory / name
@@ -57,25 +62,37 @@ class Pod:
         self._replacements = {
             "0.0.0.0": address,
             "/var/lib/etcd": str(self.data),
+            "file:///backup": (directory / "backup").as_uri(),
             "/claims": str(directory),
             "/etc/etcd": f"{directory}/pki",
         }
         self._path = f"{directory / 'bin'}:/usr/sbin:/usr/bin:/sbin:/bin"
-        self.use(CONTAINER)
+        self.use(container)
         self.peer_url = self._environment["ETCD_INITIAL_ADVERTISE_PEER_URLS"]
+        self.service_url = self._environment["ETCDCTL_ENDPOINTS"]
         self._process: subprocess.Popen[bytes] | None = None
 
     def use(self, container: Any) -> None:
         """Take the command and the variables for the next start from a container's specification."""
-        self._command = container["command"]
+        self._container = container
         variables = environment(container, self.name)
+        self._command = [expand(part, variables) for part in container["command"]]
         self._variables = {name: self._with_own_paths(value) for name, value in variables.items()}
         self._environment = clean_environment(PATH=self._path) | self._variables
 
     def exec_prefix(self) -> str:
         """Return the words before a shell command that let it run as with `kubectl exec`."""
         variables = [f"{name}={value}" for name, value in self._variables.items()]
+        variables += ["ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_COMMAND_TIMEOUT=30s"]
         return shlex.join([*self._prefix, "env", f"PATH={self._path}", *variables])
+
+    def run_beside(self, *command: str) -> str:
+        """Return the output of a program that resolves names like this pod, but lacks its variables."""
+        done = subprocess.run(
+            [*self._prefix, *command], env=clean_environment(), capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def start(self, **variables: str) -> None:
         with self._log.open("ab") as log:
@@ -91,10 +108,20 @@ class Pod:
             self._process.kill()
             self._process.wait(SECONDS_MAX)
 
+    def terminate(self) -> None:
+        """Stop the pod as a rollout does."""
+        assert self._process is not None
+        self._process.terminate()
+        self.wait()
+
     def run_job(self, container: Any, **variables: str) -> subprocess.CompletedProcess[str]:
         """Run another container with the volumes of this pod."""
         self.data.mkdir(exist_ok=True)
-        command = [self._with_own_paths(part) for part in container["command"] + container["args"]]
+        for name, value in environment(container, self.name).items():
+            variables[name] = self._with_own_paths(value)
+        command = [
+            self._with_own_paths(expand(part, variables)) for part in container["command"] + container["args"]
+        ]
         job_environment = clean_environment(
             PATH=f"{ETCDPYUTL.parent}:{self._environment['PATH']}", **variables
         )
@@ -119,20 +146,28 @@ class Pod:
         return self._log.read_text()
 
     def probe(self, name: str) -> Page:
-        get = CONTAINER[name]["httpGet"]
-        return fetch(f"{self.address}:{probe_port(CONTAINER, name)}", get["path"])
+        get = self._container[name]["httpGet"]
+        return fetch(f"{self.address}:{probe_port(self._container, name)}", get["path"])
 
     def wait_ready(self) -> None:
+        def is_ready() -> bool:
+            time.sleep(0.2)  # leaves the CPU to the pods
+            return self.probe("readinessProbe").status == 200
+
         try:
-            eventually(lambda: self.probe("readinessProbe").status == 200, 90)
+            eventually(is_ready, 180)
         except AssertionError as error:
             raise AssertionError(self._log.read_text()[-5000:]) from error
 
 
 @contextlib.contextmanager
-def prepared_pods(directory: Path, count: int = PODS) -> Iterator[list[Pod]]:
-    made = [Pod(f"etcd-{number}", f"{SUBNET}.{number + 1}", directory) for number in range(count)]
-    write_hosts(directory, made, made[2].address)
+def prepared_pods(
+    directory: Path, count: int = PODS, name: str = "etcd", container: Any = CONTAINER
+) -> Iterator[list[Pod]]:
+    made = [
+        Pod(f"{name}-{number}", f"{SUBNET}.{number + 1}", directory, container) for number in range(count)
+    ]
+    write_hosts(directory, made, made[:3][-1].address)
     write_certificates(directory / "pki")
     subprocess.run([ETCDPYUTL, "link", directory / "bin"], check=True)
     try:
@@ -144,8 +179,17 @@ def prepared_pods(directory: Path, count: int = PODS) -> Iterator[list[Pod]]:
 
 def write_hosts(directory: Path, pods: list[Pod], service_address: str) -> None:
     """Name the pods, and let the service for clients lead to an address. Running pods see the change."""
-    names = [f"{pod.address} {pod.name}.etcd.etcd.svc" for pod in pods]
-    (directory / "hosts").write_text("\n".join([*names, f"{service_address} etcd-client.etcd.svc\n"]))
+    names = [f"{pod.address} {urlsplit(pod.peer_url).hostname}" for pod in pods]
+    names.append(f"{service_address} {urlsplit(pods[0].service_url).hostname}\n")
+    (directory / "hosts").write_text("\n".join(names))
+
+
+def write_secret(directory: Path, secret: Any) -> None:
+    """Write the keys of a Secret as files. A reader never sees half a file."""
+    directory.mkdir(exist_ok=True)
+    for key, value in secret["data"].items():
+        (directory / "new").write_bytes(base64.b64decode(value))
+        (directory / "new").replace(directory / key)
 
 
 def write_certificates(directory: Path) -> None:

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.deploy.control_plane import Kubelet, path_with_programs, running_control_plane
+from tests.deploy.control_plane import Kubelet, path_with_programs, running_control_plane, shell_functions
 from tests.deploy.manifests import DEPLOY
 from tests.deploy.pods import NEEDS_MOUNTS, prepared_pods
 
@@ -20,12 +20,6 @@ STATUS = "kubectl -n etcd rollout status statefulset etcd --timeout=5m"
 def blocks(page):
     """Return the blocks of an operating page that name this file as their test."""
     return re.findall(r"test_rollout.py -->\n```sh\n([^`]+)", (ROOT / f"docs/operate/{page}.md").read_text())
-
-
-def shell_functions(pods):
-    """Return replacements for `kubectl exec`, which needs a real kubelet, and for the wait for DNS caches."""
-    cases = "".join(f'exec/{pod.name}) shift 5; {pod.exec_prefix()} "$@" ;; ' for pod in pods)
-    return f'kubectl() {{ case $3/$4 in {cases}*) command kubectl "$@"; esac; }}; sleep() {{ :; }}\n'
 
 
 @pytest.mark.timeout(900)
@@ -58,7 +52,7 @@ def test_manifest_is_rolled_out_over_that_of_a_release(tmp_path, monkeypatch):
         pods[0].stop()
         output = run(hold + change + roll, code=1)
         assert "statefulset.apps/etcd configured" in output
-        assert "https://etcd-0.etcd.etcd.svc:2379 is unhealthy" in output
+        assert "etcd-0 is not ready" in output
         assert kubelet.uids == old
 
         pods[0].start()

@@ -11,7 +11,7 @@ import pytest
 from etcdpy.client import Client, Tls
 from etcdpy.operations.backup.encryption import generate_identity
 from tests.deploy.manifests import DEPLOY, objects
-from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, PODS, Pod, prepared_pods, write_hosts
+from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, NO_POD, PODS, Pod, prepared_pods, write_hosts
 from tests.operations.backup import drill
 from tests.support.application import Application
 from tests.support.scrape import fetch
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 pytestmark = [pytest.mark.cluster, NEEDS_MOUNTS]
-# Like the address of a service without a ready pod, it refuses connections and belongs to no member.
-NO_POD = "127.0.83.100"
 
 
 @pytest.fixture
@@ -284,6 +282,8 @@ def test_job_recovers_the_newest_claim(
     done = run_recovery_job(pods)
     assert done.returncode == 0, done.stderr
     assert [path.name for path in pods[2].data.iterdir()] == ["data.before-1"]
+    assert run_recovery_job(pods).returncode == 0  # applied twice
+    assert len(list(tmp_path.glob("etcd-*/data.before-*/member"))) == 3
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")
     eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in pods[:3]), 90)

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: etcdpy
+description: An etcd-compatible cluster whose members join, replace and repair themselves
+type: application
+version: 0.6.0
+appVersion: 0.6.0
+keywords: [etcd, key-value, raft]

@@ -1,0 +1,118 @@
+{{/*
+Three renderings are no release: the two Jobs, and the plain manifests of deploy/. `--api-versions` selects them,
+because only `helm template` has that flag. A value could be stored in a release, where a Job would run again.
+*/}}
+{{- define "etcdpy.job" -}}
+{{- if .Capabilities.APIVersions.Has "etcdpy/recover" }}recover
+{{- else if .Capabilities.APIVersions.Has "etcdpy/restore" }}restore
+{{- end }}
+{{- end }}
+
+{{- define "etcdpy.isPlain" -}}
+{{- if .Capabilities.APIVersions.Has "etcdpy/plain" }}true{{ end }}
+{{- end }}
+
+{{- define "etcdpy.isRelease" -}}
+{{- if not (or (include "etcdpy.job" .) (include "etcdpy.isPlain" .)) }}true{{ end }}
+{{- end }}
+
+{{/* An API server answers with a list object even if the namespace is empty or missing. */}}
+{{- define "etcdpy.canLookUp" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{- define "etcdpy.isSubchart" -}}
+{{- if contains "/charts/" .Template.BasePath }}true{{ end }}
+{{- end }}
+
+{{/*
+The name of the StatefulSet, and the prefix of all other names. It names the claims, so this rule must never change.
+A Service's name starts with a letter and has no dot, and a StatefulSet with over 52 characters creates no pods.
+A hash keeps the names apart that have to be changed for that.
+*/}}
+{{- define "etcdpy.name" -}}
+{{- $name := printf "%s-%s" .Release.Name (.Values.nameOverride | default .Chart.Name) }}
+{{- if and (contains (.Values.nameOverride | default "etcd") .Release.Name) (not (include "etcdpy.isSubchart" .)) }}
+  {{- $name = .Release.Name }}
+{{- end }}
+{{- $name = .Values.fullnameOverride | default $name }}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
+  {{- $valid := regexReplaceAll "[^a-z0-9]+" (lower $name) "-" }}
+  {{- $valid = regexReplaceAll "^[^a-z]" $valid "etcd-${0}" }}
+  {{- $name = printf "%s-%s" ($valid | trunc 45 | trimSuffix "-") (sha256sum $name | trunc 6) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
+{{/* What follows a pod's name in its DNS name. */}}
+{{- define "etcdpy.domain" -}}
+{{ include "etcdpy.name" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "etcdpy.clientHost" -}}
+{{ include "etcdpy.name" . }}-client.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "etcdpy.clientUrl" -}}
+{{ ternary "https" "http" .Values.tls.client }}://{{ include "etcdpy.clientHost" . }}:2379
+{{- end }}
+
+{{- define "etcdpy.dnsNames" -}}
+- "*.{{ include "etcdpy.domain" . }}"
+- "*.{{ include "etcdpy.domain" . }}.{{ .Values.clusterDomain }}"
+- {{ include "etcdpy.clientHost" . }}
+- {{ include "etcdpy.clientHost" . }}.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "etcdpy.memberCommonName" -}}
+{{ .Values.tls.memberCommonName | default (printf "%s-member" (include "etcdpy.name" .)) }}
+{{- end }}
+
+{{- define "etcdpy.tlsSource" -}}
+{{- if .Values.tls.existingSecret }}existingSecret
+{{- else if .Values.tls.certManager.enabled }}certManager
+{{- else }}generated
+{{- end }}
+{{- end }}
+
+{{- define "etcdpy.selector" -}}
+app: {{ include "etcdpy.name" . | toYaml }}
+{{- end }}
+
+{{/* No label has a version, so a new chart alone restarts no pod. */}}
+{{- define "etcdpy.labels" -}}
+app.kubernetes.io/name: {{ .Chart.Name | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Takes a list: the context, the suffix of the object's name, and optionally a map of further labels. */}}
+{{- define "etcdpy.metadata" -}}
+{{- $root := first . -}}
+metadata:
+  name: {{ printf "%s%s" (include "etcdpy.name" $root) (index . 1) | toYaml }}
+  namespace: {{ toYaml $root.Release.Namespace }}
+  {{- if include "etcdpy.isRelease" $root }}
+  {{- $labels := include "etcdpy.labels" $root | fromYaml }}
+  {{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service }}
+  labels:
+    {{- include "etcdpy.textMap" (mergeOverwrite $labels (index (append . dict) 2 | default dict)) | trim | nindent 4 }}
+  {{- end }}
+{{- end }}
+
+{{/* Helm reads numbers as floats, which only JSON prints without an exponent. */}}
+{{- define "etcdpy.text" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else }}{{ toJson . }}{{ end }}
+{{- end }}
+
+{{- define "etcdpy.textMap" -}}
+{{- range $key, $value := . }}
+{{- if not (kindIs "invalid" $value) }}
+{{ quote $key }}: {{ include "etcdpy.text" $value | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A variable's value or an argument. The kubelet expands $(NAME) there, and turns $$ into $. */}}
+{{- define "etcdpy.literal" -}}
+{{ include "etcdpy.text" . | replace "$" "$$" | quote }}
+{{- end }}

@@ -1,0 +1,12 @@
+{{- /* Helm renders the files in reverse order of their names, so these errors come first. */}}
+{{- include "etcdpy.checkValues" . }}
+{{- include "etcdpy.checkSettings" . }}
+{{- if include "etcdpy.isRelease" . }}
+  {{- if include "etcdpy.canLookUp" . }}
+    {{- include "etcdpy.checkUpgrade" . }}
+  {{- else }}
+    {{- include "etcdpy.checkRendering" . }}
+  {{- end }}
+  {{- include "etcdpy.checkMembers" . }}
+  {{- include "etcdpy.checkLeavingPods" . }}
+{{- end }}

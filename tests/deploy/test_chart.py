@@ -1,0 +1,189 @@
+"""What the chart renders and refuses without an API server."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+import etcdpy
+from tests.deploy.chart import (
+    ALL_VALUES,
+    CHART,
+    IMAGE,
+    RECOVER,
+    HelmFailed,
+    container_of,
+    helm,
+    only,
+    pod_of,
+    render,
+)
+from tests.deploy.generate import chart_files, plain_manifests
+from tests.deploy.manifests import DEPLOY, environment, objects, parse_objects
+from tests.deploy.test_monitoring import METRIC, alerts, promtool
+from tests.deploy.test_settings import valid_config
+
+pytestmark = pytest.mark.external
+
+
+def test_lint_passes():
+    helm("lint", "--strict", CHART)
+    helm("lint", "--strict", CHART, IMAGE, ALL_VALUES)
+
+
+def test_generated_files_are_current():
+    for path, text in (chart_files() | plain_manifests()).items():
+        assert path.read_text() == text, "run `python -m tests.deploy.generate`"
+
+
+@pytest.mark.parametrize("file", ["kubernetes/etcd.yaml", "kubernetes/certificates.yaml", "restore/job.yaml"])
+def test_plain_manifest_has_the_objects_of_0_5_0(file):
+    command = ["git", "show", f"787c3b4e:deploy/{file}"]
+    done = subprocess.run(command, cwd=DEPLOY, capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.skip("needs the history")
+    assert objects(DEPLOY / file) == parse_objects(done.stdout)
+
+
+def test_defaults_are_three_members_that_compact():
+    rendered = render()
+    config = valid_config([], environment(container_of(rendered), "etcd-2"))
+    assert (len(config.join), config.auto_compaction_retention, config.client_cert_auth) == (3, "1h", True)
+    assert container_of(rendered)["image"] == f"etcdpy:{etcdpy.__version__}"
+    assert f"$IMAGE:{etcdpy.__version__}" in (CHART.parent / "README.md").read_text()
+    assert "Job" not in {kind for kind, _ in rendered}
+
+
+@pytest.mark.parametrize(
+    ("image", "expected"),
+    [
+        ({"repository": "host:5000/a", "tag": 20270101}, "host:5000/a:20270101"),
+        ({"repository": "a:b"}, "a:b"),
+        ({"repository": "a", "digest": "sha256:0f"}, "a@sha256:0f"),
+    ],
+)
+def test_image_is_named(image, expected):
+    assert container_of(render(image=image))["image"] == expected
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("replicas=3", "replicas.* not allowed"),
+        ("tls.certManager.enable=true", "enable.* not allowed"),
+        ("replicaCount=4", "replicaCount.* one of.* 1, 3, 5"),
+        ("replicaCount=5", "replicaCount is 5, but confirmedMembers is 3"),
+        ("confirmedMembers=0", "cannot notice a resize"),
+        ("tls.renderOnce=false", "another CA each time"),
+        ("image.repository=", "build and push"),
+        ("settings.ETCD_QUOTA_BYTES=1", "ETCD_QUOTA_BYTES is unknown"),
+        ("settings.ETCD_FORCE_NEW_CLUSTER=true", "cluster of its own"),
+        ("compaction.mode=revision", "number of revisions"),
+        ("backup.url=file:///var/lib/etcd/backup", "set backup.existingClaim"),
+        ("tls.existingSecret=a,tls.certManager.enabled=true", "only one of"),
+        ("prometheusRule.enabled=true", "needs podMonitor"),
+        ("podLabels.app=a", "the chart sets that label"),
+        ("recover.args={--dry-run}", "never part of a release"),
+    ],
+)
+def test_bad_value_is_refused(values, message):
+    with pytest.raises(HelmFailed, match=message):
+        render(f"--set={values}")
+
+
+def test_no_variable_of_the_chart_can_be_set_again():
+    reserved = re.findall(r'(?m)^  "([^"]+)" "', (CHART / "templates/_checks.tpl").read_text())
+    for name in environment(container_of(render(ALL_VALUES)), "etcd-0"):
+        assert not name.startswith("ETCD_") or re.fullmatch(f"ETCD_({'|'.join(reserved)})", name)
+
+
+def test_values_stay_text():
+    text = "a\"b'\\n: #\n---\nkind: Pod\n{{ .Release }} $(ETCD_NAME) $$ é\t\n"
+    settings = {"ETCD_CORS": text, "ETCD_QUOTA_BACKEND_BYTES": 8589934592, "ETCD_PRE_VOTE": False}
+    rendered = render(settings=settings, podAnnotations={"a": text, "on": True})
+    variables = environment(container_of(rendered), "etcd-0")
+    assert [variables[name] for name in settings] == [text, "8589934592", "false"]
+    metadata = only(rendered, "StatefulSet")["spec"]["template"]["metadata"]
+    assert metadata["annotations"] == {"a": text, "on": "true"}
+
+
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [
+        ("true", "true-etcdpy"),
+        ("1.5", "etcd-1-5-etcdpy-2f74ea"),
+        ("a" * 53, "a" * 45 + "-cffd29"),
+    ],
+)
+def test_names_are_valid_and_never_change(release, name):
+    rendered = render(ALL_VALUES, release=release, namespace="007")
+    assert only(rendered, "StatefulSet")["metadata"]["name"] == name
+    for (kind, own_name), one in rendered.items():
+        assert own_name.startswith(name), kind
+        assert one["metadata"]["namespace"] == "007"
+
+
+def test_rendering_is_repeatable_unless_its_secrets_are_immutable():
+    assert render(ALL_VALUES) == render(ALL_VALUES)
+    first, second = render(), render()
+    assert [first[key].get("immutable") for key in first if first[key] != second[key]] == [True] * 3
+
+
+def test_certificates_come_from_a_secret_or_an_issuer():
+    rendered = render(tls={"existingSecret": "123"})
+    assert pod_of(rendered)["volumes"][0]["secret"]["secretName"] == "123"
+    assert {kind for kind, _ in rendered}.isdisjoint({"Secret", "Certificate"})
+    issuer = {"name": "company", "kind": "ClusterIssuer"}
+    rendered = render(tls={"client": False, "certManager": {"enabled": True, "issuerRef": issuer}})
+    assert only(rendered, "Certificate")["spec"]["issuerRef"] == issuer
+
+
+def test_parent_chart_can_have_two_clusters(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/etcdpy")
+    used = [{"name": "etcdpy", "version": "*", "alias": one, "condition": f"{one}.enabled"} for one in "ab"]
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": used}
+    (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(parent))
+    values = {
+        "enabled": True,
+        "image": {"repository": "x"},
+        "confirmedMembers": 3,
+        "tls": {"renderOnce": True},
+    }
+    (tmp_path / "values.yaml").write_text(yaml.safe_dump({"global": {"x": 1}, "a": values, "b": values}))
+    rendered = parse_objects(helm("template", "etcd", tmp_path))
+    assert {name for kind, name in rendered if kind == "StatefulSet"} == {"etcd-a", "etcd-b"}
+
+
+@pytest.mark.parametrize(("claims", "numbers"), [([], range(5)), ([0, 4], [0, 4])])
+def test_job_is_rendered_alone_with_the_claims(claims, numbers):
+    rendered = render(RECOVER, ALL_VALUES, replicaCount=5, recover={"claims": claims})
+    assert list(rendered) == [("Job", "etcd-recover")]
+    volumes = {one["name"]: one.get("persistentVolumeClaim") for one in pod_of(rendered, "Job")["volumes"]}
+    mounts = {one["mountPath"]: volumes[one["name"]] for one in container_of(rendered, "Job")["volumeMounts"]}
+    expected = {f"/claims/etcd-{number}": {"claimName": f"data-etcd-{number}"} for number in numbers}
+    assert mounts == {**expected, "/backup": {"claimName": "archive"}, "/etc/etcd": None}
+
+
+def test_policy_without_clients_admits_only_members():
+    policy = only(render(networkPolicy={"enabled": True, "clients": [], "monitors": []}), "NetworkPolicy")
+    assert [rule["from"] for rule in policy["spec"]["ingress"]] == [
+        [{"podSelector": policy["spec"]["podSelector"]}]
+    ]
+
+
+def test_alerts_select_only_their_release(tmp_path):
+    rendered = render(ALL_VALUES)
+    job = only(rendered, "PodMonitor")["spec"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
+    spec = only(rendered, "PrometheusRule")["spec"]
+    for rule, original in zip(
+        [one for group in spec["groups"] for one in group["rules"]], alerts(), strict=True
+    ):
+        assert rule["annotations"] == original["annotations"]
+        assert "etcd.*" not in rule["expr"]
+        assert not METRIC.search(re.sub(rf'\w+{{job="{job}"', "", rule["expr"]))
+    (tmp_path / "rules.yml").write_text(yaml.safe_dump(spec))
+    promtool("check", "rules", tmp_path / "rules.yml")
