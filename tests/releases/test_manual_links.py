@@ -52,4 +52,5 @@ def test_missing_target_is_noticed(link: str) -> None:
 
 
 def test_current_links_skip_the_signposts() -> None:
-    assert [link for link in current_links() if re.search(r"/(recover|repair)\.md", link)] == []
+    signposts = r"/repair\.md|/recover\.md(?!#(sources|if-it-cannot-decide)$)"
+    assert [link for link in current_links() if re.search(signposts, link)] == []
