@@ -78,6 +78,8 @@ type outcome struct {
 	ClientCPU float64        `json:"client_cpu_s"`       // from the first call to the last response
 	ServerCPU float64        `json:"server_cpu_start_s"` // what the servers had used before the first call
 	Replay    *replayOutcome `json:"replay,omitempty"`
+
+	Kinds map[string]outcome `json:"kinds,omitempty"` // for -op mixed
 }
 
 // operation makes call number n with a client.
@@ -86,7 +88,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, mixed or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -126,6 +128,9 @@ func main() {
 		result = populate(s)
 	case "replay":
 		result = replay(s)
+	case "mixed":
+		clients := connectNow(s)
+		result = measure(s, func() outcome { return mixedLoad(s, clients) })
 	case "busy":
 		result = busyConnection(s, connectNow(s)[0])
 	case "large-events":
