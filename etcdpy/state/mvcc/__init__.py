@@ -23,7 +23,7 @@ Read `store` first.
     txn              puts and deletes
     key_index        finding a key's record at a revision (INDEX, LINKS), and a lease's keys (ATTACHMENTS)
     range_reader     Range requests; `ranking` sorts and filters, and `range_cache` keeps responses
-    key_counts       the number of keys in a range without reading them (COUNTS)
+    key_counts       the number of keys in a range without reading them (COUNTS); `counted_spans` is its cache
     compaction       removing old records, and the holds that delay it
     hash             the hashes that members compare; `compaction_hash` has those of compactions
     watch            the hub: delivering events and progress responses, and scheduling catch-up

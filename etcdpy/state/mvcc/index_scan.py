@@ -48,12 +48,12 @@ class IndexScan:
     __slots__ = (
         "_backend",
         "_before",
-        "_end",
         "_entries",
         "_keys",
         "_page_rows",
         "_small_pages",
         "_with_keys",
+        "end",
         "fetched_rows",
         "position",
         "rows",
@@ -70,7 +70,7 @@ class IndexScan:
     ) -> None:
         self._backend = backend
         self._before = before
-        self._end = end
+        self.end = end
         self._with_keys = with_keys
         self._page_rows = first_rows or PIECE_ROWS_MIN
         self._small_pages = 0 if first_rows else SMALL_PAGES
@@ -113,10 +113,10 @@ class IndexScan:
         if self._entries or self.position is None or size <= self.fetched_rows:
             return None
         self.fetched_rows = max(size, FETCHED_ROWS_MIN)
-        return partial(_fetch_rows, self.position, self._end, self.fetched_rows, self._before)
+        return partial(_fetch_rows, self.position, self.end, self.fetched_rows, self._before)
 
     def _read_page(self, size: int) -> tuple[list[bytes], list[bytes]]:
-        start, end = self.position, self._end
+        start, end = self.position, self.end
         if start is None:
             return [], []
         self.fetched_rows -= size

@@ -18,6 +18,7 @@ totals do not.
 from bisect import bisect_left, bisect_right
 from typing import Final
 
+from etcdpy.state.mvcc.counted_spans import CountedSpans
 from etcdpy.state.mvcc.errors import CorruptStore
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 from etcdpy.storage.backend import Backend, Bucket
@@ -60,6 +61,7 @@ class KeyCounts:
         self._counts: list[int] = []
         self._other_view: tuple[list[bytes], list[int], list[int]] = [], [], []
         self._searches: dict[bytes, _Search] = {}  # keyed by segment start
+        self.spans = CountedSpans()
         for row, data in backend.items(_COUNTS):
             if len(data) != _COUNT_BYTES:
                 raise CorruptStore(f"a count of {len(data)} bytes")
@@ -87,9 +89,11 @@ class KeyCounts:
         current = self._starts, self._counts, self._sums
         self._starts, self._counts, self._sums = self._other_view
         self._other_view = current
+        self.spans.clear()
 
     def add(self, key: bytes) -> None:
         """Count a newly created key, which must already be in the index."""
+        self.spans.invalidate(key)
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] += 1
         self._sums[segment // self._group_segments] += 1
@@ -101,6 +105,7 @@ class KeyCounts:
 
     def remove(self, key: bytes) -> None:
         """Subtract a deleted key from its segment's count."""
+        self.spans.invalidate(key)
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] -= 1
         self._sums[segment // self._group_segments] -= 1

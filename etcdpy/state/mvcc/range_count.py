@@ -3,12 +3,13 @@
 `KeyCounts` supplies the current counts of the segments that lie entirely inside the range. The records
 written after the revision are used to correct that sum: keys created since then are subtracted, and keys
 deleted since then are added. The two ends of the range are scanned. If there are many later records, the
-whole range is scanned instead.
+whole range is scanned instead. A scan of the current state skips what `CountedSpans` has cached.
 """
 
 from typing import Final
 
 from etcdpy.proto.wire.key_values import is_first_version, key_of
+from etcdpy.state.mvcc.counted_spans import SPAN_ROWS
 from etcdpy.state.mvcc.index_scan import IndexScan
 from etcdpy.state.mvcc.key_counts import KeyCounts
 from etcdpy.state.mvcc.records import is_tombstone, main_of
@@ -45,6 +46,7 @@ class RangeCount:
         self._backend = backend
         self._before = before
         self._now = now
+        self._spans = counts.spans
         self._inside, self._low, self._high = counts.whole_segments(start, end)
         self._records_left = self._inside // CHANGE_COST
         self._record_position: bytes | None = None
@@ -75,14 +77,35 @@ class RangeCount:
         if self._record_position is not None:
             return self._check_records(self._record_position, rows_max)
         scan = self._scans[-1]
-        self.total += len(scan.read(rows_max, now)[1])
+        # The pages of a file larger than memory are fetched for a scan that skips nothing.
+        if now == self._before and scan.is_between_pages and not self._backend.is_cold:
+            rows = self._count_span(scan, rows_max)
+        else:
+            self.total += len(scan.read(rows_max, now)[1])
+            rows = scan.rows
         if scan.at_end:
             self._scans.pop()
-        return scan.rows
+        return rows
 
     def take_lookups(self, rows_max: int) -> Lookups | None:
         """Like `IndexScan.take_lookups`. The records that a count reads are recent, and need no fetch."""
         return self._scans[-1].take_lookups(rows_max) if self._record_position is None else None
+
+    def _count_span(self, scan: IndexScan, rows_max: int) -> int:
+        """Move a scan of the current state past its next span. Return the number of rows visited."""
+        start, rows = scan.position, 1
+        if start is None:
+            return 0
+        end, count = self._spans.next_span(start, scan.end)
+        if count is None:
+            span = IndexScan(self._backend, self._before, start, end, False, SPAN_ROWS)
+            count = len(span.read(rows_max, self._before)[1])
+            end, rows = span.position or end, span.rows
+            if end is not None:
+                self._spans.add(start, end, count)
+        self.total += count
+        scan.position = None if end == scan.end else end
+        return rows
 
     def _check_records(self, position: bytes, rows_max: int) -> int:
         records, self._record_position = self._backend.page(

@@ -216,8 +216,8 @@ class Reader:
                 if bucket == _KEY:
                     self._check_records(rows, low, high, not more)
                 if rows:
-                    if rows[-1][0] < low:  # otherwise a scan in pages would never end
-                        raise BackendCorrupt(f"the bucket {NAMES[Bucket(bucket)].decode()} is out of order")
+                    if rows[-1][0] < low:
+                        raise _out_of_order(bucket)
                     low = rows[-1][0] + AFTER
                 if self.has_long_keys:  # one mark can expand to any number of keys
                     expanded = expand(self._txn, bucket, self._tails, rows, start, end)
@@ -249,6 +249,8 @@ class Reader:
                 if len(piece) < size or (high is not None and last >= high):
                     # The range ends inside this piece, so read it again with keys to find the end.
                     break
+                if last < low:
+                    raise _out_of_order(bucket)
                 values += piece
                 position = last + AFTER
                 if len(values) == rows_max:
@@ -345,6 +347,11 @@ def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:
         if len(taken) == rows_max or key_bytes >= PIECE_KEY_BYTES_MAX:
             break
     return taken
+
+
+def _out_of_order(bucket: int) -> BackendCorrupt:
+    """Return the error for a row before the start of its scan. A scan in pages would otherwise never end."""
+    return BackendCorrupt(f"the bucket {NAMES[Bucket(bucket)].decode()} is out of order")
 
 
 def _read_closed(*_arguments: object) -> None:
