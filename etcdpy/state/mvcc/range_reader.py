@@ -87,6 +87,7 @@ class RangeReader:
     Attributes:
         count: the number of keys in the range, ignoring filters and limit. Valid once `at_end`.
         has_more: whether the limit omitted any keys. Valid once `at_end`.
+        has_met_damage: whether `estimate_size` has failed. It may have lost rows, so read no further.
         rows: the number of rows that the last step visited.
         rows_max: the maximum number of rows per step.
         may_put_off: whether `read` returns an empty chunk before it reads what is worth a `fetch`.
@@ -121,6 +122,7 @@ class RangeReader:
         self._is_chunk_fetched = False
         self.count = 0
         self.has_more = False
+        self.has_met_damage = False
         self.rows = 0
         self.rows_max = min(store.rows_max, STEP_ROWS_MAX)
         is_filtered = has_filters(request)
@@ -163,6 +165,18 @@ class RangeReader:
     def sorted_bytes(self) -> int:
         """The memory used for sorting or filtering, which grows with the result."""
         return 0 if self._ranking is None else self._ranking.memory_bytes
+
+    @property
+    def keys_left(self) -> int:
+        """About how many keys are still to be returned. It omits the unscanned rows of partial segments."""
+        scan, unselected = self._scan, 0
+        if scan is not None and scan.position is not None:
+            unselected = self._store.counts.whole_segments(scan.position, self._end)[0]
+        elif self._ranking is not None:
+            unselected = self._ranking.size - self._selected
+        if self._limit:
+            unselected = min(unselected, self._limit - self._selected)
+        return len(self._entries) + unselected
 
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
         """Run one step and return the next chunk of serialized key-values, which may be empty.
@@ -230,6 +244,7 @@ class RangeReader:
                 self._advance(self.rows_max)
             return size if self.at_end else size + self._estimate_rest(len(kvs))
         except READ_ERRORS:
+            self.has_met_damage = True
             return size  # the read itself reports the damage, if it needs that record
 
     def _estimate_rest(self, returned: int) -> int:

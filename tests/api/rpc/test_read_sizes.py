@@ -9,15 +9,19 @@ import pytest
 
 from etcdpy.api.rpc.grpc.backpressure import CROWDED_STEPS, READ_BYTES, Backpressure, Client, Need
 from etcdpy.api.rpc.grpc.size_classes import class_of
+from etcdpy.api.rpc.services.kv import KV
 from etcdpy.api.rpc.services.read_sizes import estimate_range
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.state.auth import AuthInfo
+from etcdpy.state.mvcc import RangeReader
+from etcdpy.storage.backend import BackendCorrupt
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.api.rpc.harness import run_async
 from tests.api.rpc.test_backpressure import (
     KIB,
     LIMIT,
+    LISTS,
     MIB,
     OK,
     RANGE,
@@ -155,6 +159,42 @@ def test_reads_queue_by_size_while_many_calls_wait_for_cpu_time(have_begun):
         assert client.admits(Need.READ, READ_BYTES)
         queues.scheduler.add(list, client if have_begun else None)
     assert not client.admits(Need.READ, READ_BYTES)
+
+
+def read_in_a_crowd(path, limit, reserved_bytes=0):
+    """Request a page while many calls wait for CPU time. Return whether it had to wait, and start over."""
+    member, queues, call = FakeMember(), Queues(), RecordingCall()
+    for number in range(200):
+        member.write(b"k%03d" % number, bytes(10_000))
+    for _ in range(CROWDED_STEPS):
+        queues.scheduler.add(list)
+    call.client = Client(queues.shared, "client")
+    call.client.reserve(reserved_bytes)
+    request = pb.RangeRequest(key=b"k", range_end=b"l", limit=limit)
+    if path == TXN:
+        KV(member).txn(call, pb.TxnRequest(success=[{"request_range": request}]).SerializeToString())
+    else:
+        KV(member).range(call, request.SerializeToString())
+    queues.run()
+    assert LISTS[path][1](call.sent) == limit
+    return queues.shared.waits[Need.READ] > 0
+
+
+@pytest.mark.parametrize("path", [RANGE, TXN])
+def test_page_keeps_its_first_step_unless_it_is_large_or_memory_is_low(path):
+    assert not read_in_a_crowd(path, 4)
+    assert not read_in_a_crowd(path, 50)
+    assert read_in_a_crowd(path, 150)
+    assert read_in_a_crowd(path, 50, LIMIT // 2)
+
+
+@pytest.mark.patches
+def test_page_starts_over_if_its_estimate_has_met_damage(monkeypatch):
+    def fail(*_):
+        raise BackendCorrupt("bad page")
+
+    monkeypatch.setattr(RangeReader, "_estimate_rest", fail)
+    assert read_in_a_crowd(RANGE, 50)
 
 
 @pytest.mark.parametrize(

@@ -50,8 +50,8 @@ READ_BYTES: Final = 1 << 20
 BACKLOG_BYTES_MAX: Final = 16 << 20
 # Maximum number of large reads that run concurrently on one connection.
 RUNNING_READS_MAX: Final = 16
-# With this many steps of RPCs in the scheduler, reads queue by size, even if there is memory for all.
-# Otherwise a read takes its first steps, of milliseconds each, before its size is known.
+# With this many steps of RPCs in the scheduler, reads of unknown or large size queue, even if there is memory
+# for all. Otherwise a read takes its first steps, of milliseconds each, before its size is known.
 CROWDED_STEPS: Final = 48
 # The spare slots of one size class are sized for this fraction of a connection's backlog, and of the budget.
 SPARE_BACKLOG_DIVISOR: Final = 16
@@ -156,7 +156,7 @@ class Client(Lane):
         """Return whether an RPC may proceed now. Reads, writes and requests may not jump their queues."""
         if need in self.waiting and need is not Need.MESSAGE and need is not Need.CHUNK:
             return False
-        if need is Need.READ and self.shared.is_crowded:
+        if need is Need.READ and size >= READ_BYTES and self.shared.is_crowded:
             return False
         return self.has_room(need, size)
 

@@ -15,7 +15,13 @@ from etcdpy.api.rpc.services.paged_reads import send_txn_response
 from etcdpy.api.rpc.services.range_call import RangeCall, is_small, run_read
 from etcdpy.api.rpc.services.range_compare_txn import RangeCompareTxn
 from etcdpy.api.rpc.services.range_stream import RangeStream
-from etcdpy.api.rpc.services.read_sizes import estimate_range, estimate_response, estimate_txn, wait_to_read
+from etcdpy.api.rpc.services.read_sizes import (
+    estimate_range,
+    estimate_response,
+    estimate_txn,
+    may_continue,
+    wait_to_read,
+)
 from etcdpy.api.rpc.services.request_fetch import fetch_first
 from etcdpy.proto.rpc_pb2 import (
     CompactionRequest,
@@ -292,4 +298,7 @@ def _continue_write(call: Call, cost: int, propose: Callable[[], None]) -> None:
 
 
 def _may_pass(call: Call, response: TxnResponse | LargeTxnResponse) -> bool:
-    return not isinstance(response, LargeTxnResponse) and is_small(call, response.ByteSize())
+    if isinstance(response, LargeTxnResponse):
+        return False
+    size = response.ByteSize()
+    return is_small(call, size) or may_continue(call, size)

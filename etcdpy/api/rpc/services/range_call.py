@@ -9,7 +9,7 @@ from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, TINY_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read
 from etcdpy.api.rpc.services.long_range import LongRange
-from etcdpy.api.rpc.services.read_sizes import estimate_range, shorten_first_step, wait_to_read
+from etcdpy.api.rpc.services.read_sizes import estimate_range, may_continue, shorten_first_step, wait_to_read
 from etcdpy.api.rpc.services.request_fetch import fetch_first
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
@@ -43,8 +43,8 @@ class RangeCall:
 
     If `request` is None, the current value of `key` is read. The size of a response is not known in advance,
     so if backpressure does not allow a large read, we read only a small amount at first. If that does not
-    complete the response, the RPC waits for admission by its estimated size, and starts over. It also starts
-    over after a fetch, if the file is larger than memory.
+    complete the response, the RPC needs admission by its estimated size. If it has to wait for that, it
+    starts over. It also starts over after a fetch, if the file is larger than memory.
     """
 
     __slots__ = (
@@ -71,7 +71,7 @@ class RangeCall:
         self._key = key
         self._request = request
         self._is_admitted = self._is_fetched = False
-        self._size = 0  # the size with which the RPC has last waited
+        self._size = 0  # the last estimate of its size
         self._admitted_bytes = 0  # the memory for which it has waited, if its response was complete
         self._clock: Callable[[], float] = member.clock
         self._arrived = self._began = self._clock()
@@ -190,7 +190,7 @@ class RangeCall:
         client = call.client
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)
-        reader.may_put_off = is_admitted
+        reader.may_put_off, rows_max = is_admitted, reader.rows_max
         if not is_admitted:
             shorten_first_step(reader, request)
         try:
@@ -199,18 +199,21 @@ class RangeCall:
             reader.close()
             raise
         header = self._service.header(store.revision)
+        if not is_admitted and not reader.at_end:
+            self._size = reader.estimate_size(kvs)
+            is_admitted = not reader.has_met_damage and may_continue(call, self._size)
         if is_admitted and not reader.at_end:
+            reader.rows_max = rows_max
             opened = OpenRange(store.revision, reader, kvs)
             LongRange(self._member, call, header, opened, cache_key, self._record_read, self._size)
             return
-        size = total_size(kvs) if reader.at_end else reader.estimate_size(kvs)
         reader.close()
         if not reader.at_end:
             store.metrics.ranges -= 1
-            self._size = size
-            wait_to_read(call, size, self._resume)
+            wait_to_read(call, self._size, self._resume)
             return
-        if not is_admitted and not is_small(call, size):
+        size = total_size(kvs)
+        if not (is_admitted or is_small(call, size) or may_continue(call, size)):
             self._wait(size)
             return
         self._record_read(True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.grpc.backpressure import READ_BYTES
+from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.proto.rpc_pb2 import Compare, RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange, nested_txns
@@ -24,6 +24,15 @@ if TYPE_CHECKING:
 SORTED_ROWS_MAX: Final = 128
 # The size of a Txn is extrapolated from this many of its ranges, so that an estimate fits into one step.
 RANGES_MAX: Final = 8
+
+
+def may_continue(call: Call, size: int) -> bool:
+    """Return whether a read that was not admitted with an unknown size is admitted with about `size` bytes.
+
+    Waiting discards the first step. For a page that is much of its work, so pages that waited for CPU time
+    would need more of it, and make yet more pages wait.
+    """
+    return call.client.admits(Need.READ, max(size, SMALL_BYTES + 1))  # as in `Client.wait_to_read`
 
 
 def wait_to_read(call: Call, size: int, resume: Callable[[], None]) -> None:
