@@ -374,9 +374,10 @@ async def test_cancelled_range_stream_does_not_delay_compaction() -> None:
 # Responses too large for memory.
 
 
-@pytest.fixture
-def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture(params=[1 << 30, 500_000, 0], ids=["read once", "short of memory", "read twice"])
+def small_responses(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """Treat responses with more than ten keys as large."""
+    monkeypatch.setattr("etcdpy.api.rpc.services.list_buffer.BUFFERED_BYTES_MAX", request.param)
     monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
     monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 7)
 

@@ -8,6 +8,7 @@
     range_call           one Range RPC, with backpressure and the range cache
     request_fetch        the wait for an RPC's pages, if the file is larger than memory
     long_range           a Range that needs several steps
+    list_buffer          a large list between its read and its sending
     range_stream         one RangeStream RPC
     range_compare_txn    a read-only Txn with range compares
     paged_reads          reads and sends any large response in steps

@@ -1,7 +1,7 @@
 """Large Range and Txn responses, whose keys are read over several scheduler steps.
 
 Such a response is one gRPC message, and its length must be sent first. Normally the response is buffered in
-memory while it is read. If it grows too large or memory is low, the first pass only measures its size. A
+memory while it is read. If it does not fit into the memory budget, the first pass only measures its size. A
 second pass then reads the keys again, only as fast as the client receives them.
 """
 
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, Code, RpcError, reply_too_large, to_rpc_error
+from etcdpy.api.rpc.services.list_buffer import CHUNK_BYTES, ListBuffer
 from etcdpy.api.rpc.services.unfinished_reply import fail_long_reply
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.protobuf import encode_varint
@@ -41,13 +42,12 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.large_txn_response import OpenRange
     from etcdpy.state.mvcc import RangeReader
 
-# Responses within these limits are buffered in memory, which is faster than reading them twice.
+# Responses within these limits are sent in one piece, and larger ones in chunks.
 RESPONSE_BYTES_MAX: Final = 16 << 20
 TXN_RESPONSE_BYTES_MAX: Final = 1 << 20
 RESPONSE_KEYS_MAX: Final = 1 << 16
 # Reading pauses above this many unsent bytes, until the client has received some of them.
 PENDING_BYTES_MAX: Final = 1 << 20
-CHUNK_BYTES: Final = 1 << 18
 # Smaller step sizes, used when a client's responses must not be buffered (see `Client.may_buffer`).
 LEAN_CHUNK_BYTES: Final = 16 * 1024
 LEAN_ROWS: Final = 128
@@ -213,20 +213,38 @@ class MeasuredRange:
 
     Attributes:
         size: the size of the key-values read so far, encoded as RangeResponse fields.
-        sent_bytes: the part of `size` that the second pass has sent.
-        fields: the encoded fields, kept only while the response is buffered in memory.
+        keys: their number.
+        sent_bytes: the part of `size` that has been sent in chunks.
+        fields: the encoded fields, kept only while the response can be sent in one piece.
+        buffer: the fields of a larger response, or None if they must be read again.
     """
 
     def __init__(self, reader: RangeReader) -> None:
         self.reader = reader
         self.size = 0
+        self.keys = 0
         self.sent_bytes = 0
         self.fields: list[bytes] = []
+        self.buffer: ListBuffer | None = None
 
     @property
     def tail(self) -> bytes:
         """The encoded fields that follow the key-values. Valid once the whole range has been measured."""
         return range_tail(self.reader.count, self.reader.has_more)
+
+    def extend_buffer(self, fields: list[bytes]) -> None:
+        """Add fields to the buffer, if there is one. Drop it unless the rest of the range will fit too."""
+        buffer = self.buffer
+        if buffer is not None:
+            buffer.add(fields)
+            if not buffer.has_room(self.reader.keys_left * self.size // self.keys):
+                self.drop_buffer()
+
+    def drop_buffer(self) -> None:
+        """Free the buffer, if there is one."""
+        if self.buffer is not None:
+            self.buffer.close()
+            self.buffer = None
 
 
 Part = bytes | MeasuredRange
@@ -238,7 +256,7 @@ class LargeResponse(PagedRead):
     Args:
         head: the encoded header of the message.
         make_parts: called with the measured ranges; returns the rest of the message as ordered parts.
-        bytes_max: a larger response is read twice instead of buffered, if the transport can stream it.
+        bytes_max: a larger response is sent in chunks, if the transport can stream it.
         on_read: see PagedRead; the ranges count as read once they have been measured.
         applied: for a Txn that has written, a sentence that says so. Every error begins with it, and the read
             does not wait (see PagedRead).
@@ -283,6 +301,8 @@ class LargeResponse(PagedRead):
     def _close(self) -> None:
         super()._close()
         self._free_memory()
+        for measured in self._measured:
+            measured.drop_buffer()
 
     def _fail(self, error: Exception) -> None:
         self._close()
@@ -307,7 +327,7 @@ class LargeResponse(PagedRead):
         return status
 
     def _free_memory(self) -> None:
-        """Stop buffering the response and release its memory."""
+        """Stop collecting the response in one piece, and release that memory."""
         self._is_collecting = False
         self._client.reserve(-self._collected_bytes)
         self._collected_bytes = 0
@@ -318,8 +338,10 @@ class LargeResponse(PagedRead):
         fields = kv_fields(kvs)
         size = total_size(fields)
         measured.size += size
+        measured.keys += len(kvs)
         self._count_work(size, measured.reader.rows)
         if not self._is_collecting:
+            measured.extend_buffer(fields)
             return
         measured.fields += fields
         self._collected_keys += len(kvs)
@@ -330,7 +352,16 @@ class LargeResponse(PagedRead):
             or self._collected_keys > RESPONSE_KEYS_MAX
             or not self._client.may_keep_buffering
         ):
+            collected = measured.fields
             self._free_memory()
+            if collected and self._may_buffer_list():
+                measured.buffer = ListBuffer(self._client.shared, collected, measured.size)
+                measured.extend_buffer([])
+
+    def _may_buffer_list(self) -> bool:
+        """Return whether this is a single list whose client has no backlog, and receives it in chunks."""
+        is_list = len(self._measured) == 1 and not self._applied
+        return is_list and self._bytes_max > 0 and not self._is_buffered_whole
 
     def _measure_next(self) -> None:
         measured = self._unmeasured[0]
@@ -375,6 +406,9 @@ class LargeResponse(PagedRead):
             self._client.note_reply(size)
         if self._is_buffered_whole:
             self._may_wait = False  # the transport has already reserved all the memory
+        elif self._measured[0].buffer is not None:
+            self._may_wait = False  # sending frees memory
+            self._measured[0].reader.close()  # so a slow client delays no compaction
         self._call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
 
@@ -387,10 +421,11 @@ class LargeResponse(PagedRead):
                 self._call.continue_long_reply([part])
                 parts.popleft()
                 continue
-            chunk = encode_kvs(self._read_chunk(part.reader))
+            buffer = part.buffer
+            chunk = encode_kvs(self._read_chunk(part.reader)) if buffer is None else [buffer.take()]
             part.sent_bytes += total_size(chunk)
             self._call.continue_long_reply(chunk)
-            if part.reader.at_end:
+            if part.reader.at_end if buffer is None else part.sent_bytes == part.size:
                 part.reader.close()
                 parts.popleft()
             break
