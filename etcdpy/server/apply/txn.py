@@ -23,7 +23,9 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import TxnResponse
+from etcdpy.proto.wire.fast_requests import single_key
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn, nested_txns
+from etcdpy.proto.wire.responses import encode_operation_header, encode_single
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.steps import Steps, run_to_end
@@ -317,7 +319,10 @@ class _Execution:
     def _try_range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Like `_range`. In a Txn that writes, damage fails the response, but not the entry."""
         try:
-            return self._range(request, operation)
+            single = single_key(request.SerializeToString()) if self._bytes_left > 0 else None
+            if single is None:
+                return self._range(request, operation)
+            self._get(single[0], operation)
         except READ_ERRORS as error:
             if self._writer is None:
                 for one in self._open_ranges:
@@ -325,6 +330,15 @@ class _Execution:
                 raise
             self._writer.fail_response(error)
             return 1
+        return 0
+
+    def _get(self, key: bytes, operation: ResponseOp) -> None:
+        """Fast path of `_range` for the current value of one key, which needs no range reader."""
+        data, kv = encode_operation_header(self._reader.revision), self._reader.get(key)
+        if kv is not None:
+            self._bytes_left -= len(kv)
+            data = encode_single(data, kv)
+        operation.response_range.MergeFromString(data)
 
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Open a range and read its first step if the budget allows. Return the number of rows visited."""
