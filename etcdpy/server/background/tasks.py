@@ -165,7 +165,7 @@ class BackgroundTasks:
         if entry is not None:
             member.propose_entry(entry, ignore_result, as_leader=True)
         if state.hub.needs_ticks:
-            self.watch_delivery.tick(now)
+            self.watch_delivery.tick(now, member.config.heartbeat_interval_ms / 1000)
         if self.observer is not None:
             self.observer.tick(now)
         if self.has_changes:

@@ -8,6 +8,7 @@ watchers, or 400 per second with 1000 watchers.
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ class WatchDelivery:
         self._times = times
         self._timer = timer
         self._flushed_at = 0.0
+        self._ticked_at = -inf
         self._not_before = 0.0
         self._is_scheduled = False
         self._measured_responses = 0
@@ -60,10 +62,12 @@ class WatchDelivery:
         self._measure(started)
         return has_more
 
-    def tick(self, now: float) -> None:
-        """Send the progress responses that are due."""
+    def tick(self, now: float, tick_s: float) -> None:
+        """Send the progress responses that are due. Call this every `tick_s` seconds."""
+        # The tick after a late one comes sooner. It counts in full, or a response would wait for another.
+        self._ticked_at = max(now, self._ticked_at + tick_s)
         started = self._clock()
-        ended = self._hub.tick(now)
+        ended = self._hub.tick(self._ticked_at)
         if ended:
             self._times.intervals_s.observe((self._clock() - started) / ended, ended)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherIndex
@@ -10,6 +10,9 @@ from etcdpy.state.mvcc.watcher_index import WatcherIndex
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.watcher import Watcher, WatchSink
+
+# A sum of ticks can be slightly less than an interval of the same length.
+_ROUNDING_S: Final = 0.0001
 
 K = TypeVar("K")
 
@@ -110,7 +113,7 @@ class ProgressTimers(Generic[K]):
         self._new.clear()
         expired: list[K] = []
         for owner, due_at in self._due_at.items():
-            if due_at > now or len(expired) == timers_max:
+            if due_at > now + _ROUNDING_S or len(expired) == timers_max:
                 break
             expired.append(owner)
         for owner in expired:

@@ -14,6 +14,7 @@ from etcdpy.server.background.watch_delivery import (
 )
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
+from etcdpy.state.mvcc.watcher_sets import ProgressTimers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -113,3 +114,24 @@ def test_few_watchers_have_almost_no_delay() -> None:
     bench.apply(1)
     bench.apply(1)
     assert bench.run_timer() < 0.0001
+
+
+def ticks_with_progress(interval_s: float, times: list[float]) -> list[int]:
+    """Return the numbers of the ticks, which are due every 100 ms, at which a progress timer expires."""
+    bench, timers, expired = Bench(1), ProgressTimers(interval_s), []
+    timers.add("watcher")
+    bench.hub.tick = lambda now: expired.append(timers.restart_expired(now, 1))
+    for now in times:
+        bench.delivery.tick(now, 0.1)
+    return [number for number, owners in enumerate(expired) if owners]
+
+
+@pytest.mark.parametrize("ticks", [1, 2, 3, 50])
+def test_a_late_progress_notification_does_not_delay_the_next(ticks: int) -> None:
+    delays_s = [0.04, 0.0, 0.003, -0.001, 0.03, 0.02, 0.001] * 30
+    times = [100 + number / 10 + delay_s for number, delay_s in enumerate(delays_s)]
+    assert ticks_with_progress(ticks / 10, times) == list(range(ticks, len(times), ticks))
+
+
+def test_a_pause_causes_one_progress_notification() -> None:
+    assert ticks_with_progress(0.3, [100, 160, 160.1, 160.2, 160.3]) == [1, 4]
