@@ -17,9 +17,8 @@ from google.protobuf.message import DecodeError
 from etcdpy.proto.auth_pb2 import Role, User
 from etcdpy.server.core.origin import ORIGIN_BYTES
 from etcdpy.state.auth.store import ENABLED_KEY
-from etcdpy.state.mvcc.compaction import compacted_revision
-from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
-from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
+from etcdpy.state.mvcc.compaction import FINISHED, compacted_revision, stored_revision
+from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
@@ -28,25 +27,49 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import Backend
 
 
-def content_digest(backend: Backend) -> int:
-    """Return the digest of a database that was just imported. It is never 0."""
-    digest = hashlib.sha256()
-    for part in _parts(backend):
-        digest.update(len(part).to_bytes(4, "big") + part)
-    return int.from_bytes(digest.digest()[:ORIGIN_BYTES], "big") or 1
+class ContentDigest:
+    """Computes the digest during an import, which has the keys in order. Later, each would need a seek.
+
+    Args:
+        bump: what will be added to the latest revision after the import.
+    """
+
+    def __init__(self, backend: Backend, bump: int) -> None:
+        self._backend = backend
+        self._bump = bump
+        self._hash = hashlib.sha256()
+        self._has_begun = False
+
+    def add_keys(self, keys: list[bytes]) -> None:
+        """Add the next live keys; see `import_records`. The checksum stands for the record."""
+        if not self._has_begun:
+            self._has_begun = True
+            is_enabled = self._backend.get(Bucket.AUTH, ENABLED_KEY) == b"\x01"
+            self._add([b"%d %d" % (self._revision(), is_enabled)])
+        self._add(keys)
+
+    def finish(self) -> int:
+        """Add everything besides the keys, and return the digest. It is never 0."""
+        assert self._has_begun, "an import reports its keys even if there are none"
+        for part in _other_parts(self._backend):
+            self._add([part])
+        return int.from_bytes(self._hash.digest()[:ORIGIN_BYTES], "big") or 1
+
+    def _revision(self) -> int:
+        """Return the revision that the store will have."""
+        last = self._backend.last(Bucket.KEY)
+        if self._bump:  # it replaces the scheduled compaction
+            bumped = (0 if last is None else main_of(last[0])) + self._bump
+            return max(bumped, stored_revision(self._backend, FINISHED))
+        # Older versions of etcd also compact the newest record if it is a tombstone.
+        return max(1 if last is None else main_of(last[0]), compacted_revision(self._backend))
+
+    def _add(self, parts: list[bytes]) -> None:
+        self._hash.update(b"".join([len(part).to_bytes(4, "big") + part for part in parts]))
 
 
-def _parts(backend: Backend) -> Iterator[bytes]:
-    """Yield the content. An empty part ends each section."""
-    last = backend.last(Bucket.KEY)
-    # Older versions of etcd also compact the newest record if it is a tombstone.
-    revision = max(1 if last is None else main_of(last[0]), compacted_revision(backend))
-    yield b"%d %d" % (revision, backend.get(Bucket.AUTH, ENABLED_KEY) == b"\x01")
-    for key, entry in backend.items(Bucket.INDEX):
-        if len(entry) != TOMBSTONE_BYTES:
-            # The checksum stands for the record. In this order, each record would need a seek.
-            record = entry[:REVISION_BYTES]
-            yield key + record + (backend.get(Bucket.SUMS, record) or b"")
+def _other_parts(backend: Backend) -> Iterator[bytes]:
+    """Yield the content after the keys. An empty part begins each section."""
     for bucket in (Bucket.LEASE, Bucket.ALARM):
         yield b""
         yield from (key for key, _ in backend.items(bucket))

@@ -22,7 +22,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.utl.content_digest import content_digest
 from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
@@ -140,7 +139,7 @@ def finish_log(
     log.close()
 
 
-def record_origin(layout: Layout) -> None:
+def record_origin(layout: Layout, origin: int) -> None:
     """Mark a finished database and log as the beginning of a new cluster. See `server.core.origin`.
 
     Raises:
@@ -148,7 +147,6 @@ def record_origin(layout: Layout) -> None:
     """
     try:
         with open_lmdb(layout.backend) as backend:
-            origin = content_digest(backend)
             backend.put(Bucket.IDENTITY, RESTORED_KEY, origin.to_bytes(ORIGIN_BYTES, "big"))
             backend.flush_sync()
     except BackendError as error:

@@ -16,6 +16,7 @@ from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress, file_progress
+from etcdpy.commands.utl.content_digest import ContentDigest
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, explain_unreadable, has_lmdb_magic
 from etcdpy.commands.utl.output import log_info
 from etcdpy.foundation.fsync import sync_file, sync_path
@@ -166,13 +167,16 @@ def write_database(
     bump: int = 0,
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
     identity_rows: Iterable[tuple[bytes, bytes]] = (),
-) -> None:
+) -> int:
     """Write the contents to a new LMDB database at `target`, with the given position and membership.
 
     Args:
         bump: amount to add to the latest revision; older revisions are then compacted.
         v2_rows: rows of the v2 store, which bbolt files do not contain.
         identity_rows: rows for the `IDENTITY` bucket, which is local to the new member.
+
+    Returns:
+        The digest of the content (see `content_digest`).
 
     Raises:
         CommandError: the database cannot be written.
@@ -189,9 +193,11 @@ def write_database(
             backend.put(Bucket.IDENTITY, key, value)
         backend.put(Bucket.META, CONF_STATE, encode_conf_state(membership.conf_state()))
         backend.flush_sync()
+        digest, records = ContentDigest(backend, bump), contents.items(Bucket.KEY)
         with Progress("Writing the database", 2 * contents.records, in_bytes=False) as progress:
-            import_records(backend, contents.items(Bucket.KEY), leases, progress.advance)
+            import_records(backend, records, leases, progress.advance, on_live_keys=digest.add_keys)
             backend.sync()
+        origin = digest.finish()
         if bump:
             _bump_revision(backend, bump)
         backend.set_consistent(position.index, position.term)
@@ -209,6 +215,7 @@ def write_database(
     finally:
         backend.abandon()
     _remove_lmdb_lock(target)
+    return origin
 
 
 @contextmanager

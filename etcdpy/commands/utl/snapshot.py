@@ -139,7 +139,7 @@ def write_member(
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
     )
     position = Position(head.index, head.term)
-    write_database(
+    origin = write_database(
         contents,
         staging.backend,
         position,
@@ -152,7 +152,7 @@ def write_member(
     state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
     log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)
     finish_log(staging, log, head, [], state)
-    record_origin(staging)
+    record_origin(staging, origin)
 
 
 def _first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:

@@ -420,7 +420,7 @@ class Compactor:
     def __init__(self, backend: Backend, metrics: StoreMetrics) -> None:
         self._backend = backend
         self._metrics = metrics
-        self.finished_revision = _stored_revision(backend, FINISHED)
+        self.finished_revision = stored_revision(backend, FINISHED)
         self.revision = compacted_revision(backend)
         self._waiting: list[Compaction] = []
         self.hashes = CompactionHashes()
@@ -516,7 +516,7 @@ class Compactor:
 
 def compacted_revision(backend: Layers) -> int:
     """Return the revision of the latest compaction, finished or not, or -1 if there was none."""
-    return max(_stored_revision(backend, SCHEDULED), _stored_revision(backend, FINISHED))
+    return max(stored_revision(backend, SCHEDULED), stored_revision(backend, FINISHED))
 
 
 def _records_of(links: list[tuple[bytes, bytes]]) -> list[bytes]:
@@ -543,7 +543,8 @@ def _unpack(run: bytes) -> Iterator[bytes]:
         yield run[start : start + (TOMBSTONE_BYTES if run[start + REVISION_BYTES] else REVISION_BYTES)]
 
 
-def _stored_revision(backend: Layers, name: bytes) -> int:
+def stored_revision(backend: Layers, name: bytes) -> int:
+    """Return the revision of the compaction that is `SCHEDULED` or `FINISHED`, or -1."""
     data = backend.get(Bucket.META, name)
     if data is None:
         return NOTHING_COMPACTED

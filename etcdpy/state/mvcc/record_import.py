@@ -33,16 +33,18 @@ from etcdpy.state.mvcc.key_index import (
 )
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.storage.backend import Backend, Bucket
+from etcdpy.storage.backend.checksums import record_crc, record_sum
 from etcdpy.storage.backend.row_sorter import RUN_ROWS, RUNS_MAX, RowSorter
 
 # Limits for one LMDB transaction, which keeps its dirty pages in memory.
 BATCH_ROWS: Final = 1024
 BATCH_BYTES: Final = 1 << 20
 
-# An index entry is sorted as this row: key, two zero bytes, entry, entry length. Zero bytes in the key are
-# escaped, so that a key sorts before any longer key that starts with it.
+# An index entry is sorted as this row: key, two zero bytes, entry, the record's checksum, entry length. Zero
+# bytes in the key are escaped, so that a key sorts before any longer key that starts with it.
 _SEPARATOR: Final = b"\x00\x00"
-_USUAL_SUFFIX: Final = Struct(f">2x{REVISION_BYTES}sQQB")
+_USUAL_SUFFIX: Final = Struct(f">2x{REVISION_BYTES}sQQIB")
+_SUM_BYTES: Final = 4
 _ZERO: Final = b"\x00"
 _ESCAPED_ZERO: Final = b"\x00\x01"
 
@@ -64,6 +66,7 @@ def import_records(
     leases: Container[int],
     on_progress: Callable[[int], None] = _ignore,
     *,
+    on_live_keys: Callable[[list[bytes]], None] | None = None,
     run_rows: int = RUN_ROWS,
     runs_max: int = RUNS_MAX,
     segment_keys_max: int = SEGMENT_KEYS_MAX,
@@ -77,6 +80,8 @@ def import_records(
             only after the last record, so iterating over `records` may still add some.
         on_progress: called frequently with the number of steps since its last call. Each record counts as two
             steps: one for copying, one for indexing or linking. An exception from it aborts the import.
+        on_live_keys: called with the next live keys in key order, after all records have been written. Each
+            key is followed by the encoded revision and the checksum of its record.
 
     Raises:
         CorruptStore: a record is malformed.
@@ -91,7 +96,7 @@ def import_records(
         RowSorter(directory, run_rows, runs_max) as attachments,
     ):
         count = _copy_records(backend, records, entries, on_progress)
-        index = _IndexBuilder(backend, links, attachments, leases, segment_keys_max // 2)
+        index = _IndexBuilder(backend, links, attachments, leases, segment_keys_max // 2, on_live_keys)
         for rows in entries.pieces():
             linked = links.count
             index.add(rows)
@@ -154,7 +159,7 @@ def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:
         raise CorruptStore(f"the record at revision {revision.hex()} has a negative revision or version")
     else:
         entry = encode_entry(revision, create_revision, version, record.lease, version)
-    entries.add(b"".join([_escape(key), _SEPARATOR, entry, len(entry).to_bytes()]))
+    entries.add(b"".join([_escape(key), _SEPARATOR, entry, record_sum(data), len(entry).to_bytes()]))
 
 
 def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
@@ -171,7 +176,8 @@ def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
     if position != len(data) or not key_bytes:
         return False
     key = data[key_start : key_start + key_bytes]
-    entries.add(_escape(key) + _USUAL_SUFFIX.pack(revision, create_revision, version, LIVE_BYTES))
+    suffix = _USUAL_SUFFIX.pack(revision, create_revision, version, record_crc(data), LIVE_BYTES)
+    entries.add(_escape(key) + suffix)
     return True
 
 
@@ -189,27 +195,31 @@ class _IndexBuilder:
         attachments: RowSorter,
         leases: Container[int],
         segment_keys: int,
+        on_live_keys: Callable[[list[bytes]], None] | None,
     ) -> None:
         self._backend = backend
         self._links = links
         self._attachments = attachments
         self._leases = leases
         self._segment_keys = segment_keys
+        self._on_live_keys = on_live_keys
+        self._summed_keys: list[bytes] = []
         self._index: list[Row] = []
         self._counts: list[Row] = []
         self._segment_start = b""
         self._live_keys = 0  # live keys in the current segment
-        # The current key and its newest entry so far.
+        # The current key, its newest entry so far, and the sorted row of that entry.
         self._key = b""
         self._entry = b""
+        self._row = b""
         # (depth, revision) pairs for the current key's possible jump targets and for its newest entry. Empty
         # until the key has a second entry.
         self._targets: list[tuple[int, bytes]] = []
 
     def add(self, rows: list[bytes]) -> None:
         for row in rows:
-            end = len(row) - 1
-            start = end - row[end]
+            end = len(row) - 1 - _SUM_BYTES
+            start = end - row[-1]
             key, entry = row[: start - len(_SEPARATOR)], row[start:end]
             if 0 in key:
                 key = key.replace(_ESCAPED_ZERO, _ZERO)
@@ -220,6 +230,7 @@ class _IndexBuilder:
                 self._key, self._entry = key, entry
                 if len(self._index) == BATCH_ROWS:
                     self._write()
+            self._row = row
         self._write()
 
     def finish(self) -> None:
@@ -262,6 +273,8 @@ class _IndexBuilder:
             self._counts.append(count_row(self._segment_start, self._live_keys))
             self._segment_start, self._live_keys = key, 0
         self._live_keys += 1
+        if self._on_live_keys is not None:
+            self._summed_keys.append(key + entry[:REVISION_BYTES] + self._row[-1 - _SUM_BYTES : -1])
         if len(entry) >= LEASED_BYTES:
             lease = decode_live_entry(entry)[2]
             if lease in self._leases:
@@ -270,4 +283,6 @@ class _IndexBuilder:
     def _write(self) -> None:
         self._backend.append(Bucket.INDEX, self._index)
         self._backend.append(Bucket.COUNTS, self._counts)
-        self._index, self._counts = [], []
+        if self._on_live_keys is not None:
+            self._on_live_keys(self._summed_keys)
+        self._index, self._counts, self._summed_keys = [], [], []

@@ -112,3 +112,36 @@ def test_snapshots_of_etcd_and_etcdpy_have_one_origin(reference, candidate, utl,
 
 def test_the_digest_is_the_same_in_every_release(base):
     assert base.split()[0] == b"811a050929ed6ada"
+
+
+def varied_records():
+    """Return several batches of keys with histories, deletions, leases, zero bytes and long names."""
+    records = {}
+    for revision in range(2, 5000):
+        number = revision * 7919 % 2100
+        key = b"%d" % (number // 3) + (b"", b"\0", b"x" * 600)[number % 3]
+        if revision % 11:
+            lease = 7 if revision % 13 == 0 else 0
+            record = KeyValue(key=key, create_revision=2, mod_revision=revision, version=1, lease=lease)
+            records[encode_revision(revision)] = record.SerializeToString()
+        else:
+            records[encode_revision(revision) + TOMBSTONE_MARK] = KeyValue(key=key).SerializeToString()
+    return records
+
+
+FINISHED = COMPACTED | {b"finishedCompactRev": encode_revision(5)}
+# Release 0.5.0 has computed these digests, from the finished database.
+RECORDED = [
+    ("e62033235c606e71", lambda: {"key": varied_records()}),
+    ("93e8acae19bb8fbd", lambda: {"key": {}}),
+    ("a56fb5ad22988389", lambda: {"key": {}, "bump": 9}),
+    ("adf709a89e45f933", lambda: {"bump": 9, "auth": {b"authEnabled": b"\x01"}}),
+    ("c3a09814673950f5", lambda: {"key": CURRENT | {encode_revision(9): b""}}),
+    ("9b1c644c1faae054", lambda: {"key": CURRENT, "meta": COMPACTED, "bump": 1}),
+    ("811a050929ed6ada", lambda: {"key": CURRENT, "meta": FINISHED, "bump": 1}),
+]
+
+
+@pytest.mark.parametrize(("digest", "changes"), RECORDED)
+def test_unusual_contents_keep_their_digests(tmp_path, digest, changes):
+    assert origin(tmp_path, **changes()).split()[0].decode() == digest
