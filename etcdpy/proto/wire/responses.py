@@ -155,9 +155,11 @@ def encode_single(header: bytes, kv: bytes, tail: bytes = b"\x20\x01") -> bytes:
     return b"%b\x12%b%b%b" % (header, encode_varint(len(kv)), kv, tail)
 
 
-def encode_renewal(header: bytes, lease_id: int, ttl: int) -> bytes:
-    """Encode the LeaseKeepAliveResponse for a renewed lease."""
-    return b"%b\x10%b\x18%b" % (header, encode_varint(lease_id), encode_varint(ttl))
+def encode_renewal(header: bytes, lease_id: int, ttl: int, request: bytes) -> bytes:
+    """Encode the LeaseKeepAliveResponse for a renewed lease. `request` is its request, or empty."""
+    # Most ids take nine bytes and are slow to encode. A request of ten bytes then has only a tag and the id.
+    encoded_id = request[1:] if len(request) == 10 and lease_id >= 1 << 56 else encode_varint(lease_id)
+    return b"%b\x10%b\x18%b" % (header, encoded_id, encode_varint(ttl))
 
 
 def encode_operation_header(revision: int) -> bytes:

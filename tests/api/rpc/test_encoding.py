@@ -7,6 +7,8 @@ from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
     LeaseLeasesResponse,
     RangeRequest,
     RangeResponse,
@@ -17,6 +19,7 @@ from etcdpy.proto.wire.fast_requests import single_key
 from etcdpy.proto.wire.responses import (
     HeaderEncoder,
     encode_range,
+    encode_renewal,
     encode_stream_chunk,
     range_tail,
 )
@@ -85,3 +88,12 @@ def test_single_key_agrees_with_the_protobuf_parser(data: bytes) -> None:
     single = single_key(data)
     if single is not None:
         assert RangeRequest.FromString(data) == RangeRequest(key=single[0], serializable=single[1])
+
+
+def test_renewal_equals_protobuf_whatever_else_its_request_has() -> None:
+    for lease_id in (-1, *((1 << bits) - less for bits in range(1, 63) for less in (0, 1))):
+        expected = LeaseKeepAliveResponse(ID=lease_id, TTL=9).SerializeToString()
+        plain = LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
+        padded = plain[:-1] + bytes([plain[-1] | 128, 0])
+        for request in (b"", plain, padded, plain + b"\x10\x01", b"\x08\x01" + plain):
+            assert encode_renewal(b"", lease_id, 9, request) == expected

@@ -209,7 +209,7 @@ class _KeepAliveStream:
             call.fail(to_rpc_error(error, in_stream=True))
             return
         if not self._queue and self._may_renew():
-            self._renew(lease_id)
+            self._renew(lease_id, data)
             return
         self._queue.append(lease_id)
         if len(self._queue) >= QUEUED_RENEWALS_MAX and not self._paused:
@@ -279,7 +279,7 @@ class _KeepAliveStream:
         self._is_awaiting_keys = False
         self._advance()
 
-    def _renew(self, lease_id: int) -> None:
+    def _renew(self, lease_id: int, request: bytes = b"") -> None:
         member, call = self._member, self._call
         state = member.state
         if state.auth.is_enabled:
@@ -295,9 +295,9 @@ class _KeepAliveStream:
         if ttl is None:
             self._renew_later(lease_id, header)
         elif self._replies:
-            self._replies.append(_Reply(encode_renewal(header, lease_id, ttl)))
+            self._replies.append(_Reply(encode_renewal(header, lease_id, ttl, request)))
         else:
-            call.send(encode_renewal(header, lease_id, ttl))
+            call.send(encode_renewal(header, lease_id, ttl, request))
 
     def _renew_later(self, lease_id: int, header: bytes) -> None:
         """Renew a lease asynchronously. This is usually needed because this member is not the leader."""
