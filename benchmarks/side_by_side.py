@@ -1,0 +1,45 @@
+"""Runs a measurement on etcd, on etcdpy and perhaps on an earlier etcdpy, and prints the medians."""
+
+from __future__ import annotations
+
+import argparse
+from statistics import median
+from typing import TYPE_CHECKING
+
+from tests.support.programs import Kind, candidate_kind, reference_kind
+
+from .tools import machine, save
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def parse_options(description: str | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--candidate", default="etcdpy")
+    parser.add_argument("--baseline", help="an earlier etcdpy, as a third server")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--save", metavar="NAME")
+    return parser.parse_args()
+
+
+def compare(options: argparse.Namespace, measure: Callable[[Kind], dict[str, float]]) -> dict[str, float]:
+    """Print a row for each figure that `measure` returns. Return etcdpy's medians divided by etcd's."""
+    kinds = {"etcd": reference_kind(), "etcdpy": candidate_kind(options.candidate)}
+    if options.baseline:
+        kinds["baseline"] = candidate_kind(options.baseline)
+    rounds = [
+        {name: measure(kinds[name]) for name in sorted(kinds, reverse=number % 2 == 1)}
+        for number in range(options.rounds)
+    ]
+    medians = {
+        figure: {name: round(median(one[name][figure] for one in rounds), 2) for name in kinds}
+        for figure in rounds[0]["etcd"]
+    }
+    ratios = {figure: row["etcdpy"] / row["etcd"] for figure, row in medians.items()}
+    print(" " * 20, *(f"{name:>10}" for name in kinds), " etcdpy / etcd")
+    for figure, row in medians.items():
+        print(f"{figure:20}", *(f"{value:10,.2f}" for value in row.values()), f"{ratios[figure]:14.2f}")
+    if options.save:
+        save(options.save, {"machine": machine(), "rounds": options.rounds, **medians})
+    return ratios
