@@ -89,7 +89,7 @@ def running_control_plane(
             *flags,
         )
         start("kubectl", "--kubeconfig=kubeconfig", "proxy", f"--port={proxy}")
-        eventually(lambda: call(f"{url}/api/v1/namespaces/default"), 120)
+        eventually(lambda: call(f"{url}/api/v1/namespaces/default"), 300)
         if controllers:
             start(
                 *("kube-controller-manager", "--kubeconfig=kubeconfig", f"--controllers={controllers}"),

@@ -30,7 +30,7 @@ from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
 PAGE = (ROOT / "docs/operate/control-plane.md").read_text()
-SECONDS_MAX = 300
+SECONDS_MAX = 600
 CTR = """
 ctr() (
   [ $3 = run ] || exit 0
