@@ -45,7 +45,7 @@ def test_plain_manifest_has_the_objects_of_0_5_0(file):
     command = ["git", "show", f"787c3b4e:deploy/{file}"]
     done = subprocess.run(command, cwd=DEPLOY, capture_output=True, text=True, check=False)
     if done.returncode:
-        pytest.skip("needs the history")
+        pytest.skip("needs a git clone with the commit of release 0.5.0")
     assert objects(DEPLOY / file) == parse_objects(done.stdout)
 
 

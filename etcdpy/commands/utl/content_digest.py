@@ -41,7 +41,7 @@ class ContentDigest:
         self._has_begun = False
 
     def add_keys(self, keys: list[bytes]) -> None:
-        """Add the next live keys; see `import_records`. The checksum stands for the record."""
+        """Hash the next live keys. Each is followed by its record's revision and checksum, not its value."""
         if not self._has_begun:
             self._has_begun = True
             is_enabled = self._backend.get(Bucket.AUTH, ENABLED_KEY) == b"\x01"

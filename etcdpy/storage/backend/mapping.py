@@ -37,13 +37,14 @@ class Mapping:
         With MADV_NORMAL, Linux would spare each page that was accessed. When memory is full, one page fault
         then visits all mapped pages before it evicts any, which takes over a second for 9 GB.
         """
-        advice = mmap.MADV_SEQUENTIAL if is_enabled else mmap.MADV_RANDOM
-        self._libc.madvise(ctypes.c_void_p(self._start), ctypes.c_size_t(self._end - self._start), advice)
+        self._advise(mmap.MADV_SEQUENTIAL if is_enabled else mmap.MADV_RANDOM)
 
     def release(self) -> None:
         """Unmap the pages that were read. They stay in the page cache for the next access."""
-        length = ctypes.c_size_t(self._end - self._start)
-        self._libc.madvise(ctypes.c_void_p(self._start), length, mmap.MADV_DONTNEED)
+        self._advise(mmap.MADV_DONTNEED)
+
+    def _advise(self, advice: int) -> None:
+        self._libc.madvise(ctypes.c_void_p(self._start), ctypes.c_size_t(self._end - self._start), advice)
 
     def lock(self, size_bytes: int) -> None:
         """Lock the first `size_bytes` in memory. Each page is locked when it is first accessed.

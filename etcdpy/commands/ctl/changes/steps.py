@@ -109,6 +109,16 @@ def is_confirmed(question: str) -> bool:
     return read_line().strip().lower() in ("y", "yes")
 
 
+def end_dry_run(watch: PlanWatch, report: PlanReport, transactions: int, advice: str) -> None:
+    """Print the result, with `advice` on how to write the plan. Raise CommandError if it has a conflict."""
+    if transactions and not report.is_json:
+        report.say(f"{UNCHANGED}. {advice}\n")
+    with watch.lock:
+        report.show_result("dry-run", transactions, ())
+        if conflict := report.find_conflict():
+            raise conflict
+
+
 def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transactions: int) -> None:
     """Write the pending changes, and print the result. Then raise CommandError unless all were made."""
     with stopping_on_signals(writer):

@@ -54,9 +54,8 @@ def deleted(arguments: Sequence[str], options: Options) -> None:
         search = DeletionSearch(registry.history, layout, with_events=options.is_set("all"))
 
         def choose(deletions: list[Deletion]) -> list[Group]:
-            return [one for one in group_deletions(deletions) if _is_shown(one, options, search.since_ns)][
-                :limit
-            ]
+            shown = [one for one in group_deletions(deletions) if _is_shown(one, options, search.since_ns)]
+            return shown[:limit]
 
         found = search.run(lambda deletions: sum(bool(one.cause.began) for one in choose(deletions)) == limit)
         rows = [_make_row(registry, group, found.timeline) for group in choose(search.deletions())]
@@ -66,13 +65,12 @@ def deleted(arguments: Sequence[str], options: Options) -> None:
             for row in rows
             if not row.deletion.began
         )
+        is_limited = len(rows) == limit
         if client.printer.format == "json":
-            write(_json(rows, found, is_limited=len(rows) == limit))
+            write(_json(rows, found, is_limited=is_limited))
         else:
             write(_table(rows, has_times=bool(found.timeline)) if rows else "No deletions were found.\n")
-            write(
-                "".join(f"{line}\n" for line in _footer(rows, found, options, is_limited=len(rows) == limit))
-            )
+            write("".join(f"{line}\n" for line in _footer(rows, found, options, is_limited=is_limited)))
 
 
 def _is_shown(group: Group, options: Options, since_ns: int) -> bool:

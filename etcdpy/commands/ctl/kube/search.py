@@ -49,7 +49,7 @@ class DeletionSearch(ClusterChanges):
         return found
 
     def deletions(self) -> list[Deletion]:
-        """Return what was found so far, newest first."""
+        """Return the deletions in the revisions that have been read, newest first."""
         return pair_steps(self._steps.values())
 
     def find_step(self, written: KeyValue, read_previous: Callable[[], KeyValue]) -> Step | None:

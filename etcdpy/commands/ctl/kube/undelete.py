@@ -69,7 +69,8 @@ def _run(registry: Registry, past: Past, manager: ControllerManager, options: Op
                 shown, problems = decision, report.problems
             report.problems = problems
             if options.is_set("dry-run"):
-                return _end_dry_run(watch, report, len(decision.create))
+                advice = f"To make these changes:\n  {report.command}"
+                return steps.end_dry_run(watch, report, len(decision.create), advice)
             must_ask = is_new and bool(decision.create) and not options.is_set("yes")
             must_wait = report.needs_stop and (not is_stopped or manager.was_renewed())
             if not (must_ask or must_wait):
@@ -123,15 +124,6 @@ def _planned(
             plan.add(key, KeyValue(value=past.value(key)), None)
         with PlanWatch(registry.history, plan, baseline) as watch:
             yield plan, watch
-
-
-def _end_dry_run(watch: PlanWatch, report: UndeleteReport, transactions: int) -> None:
-    if transactions and not report.is_json:
-        report.say(f"{steps.UNCHANGED}. To make these changes:\n  {report.command}\n")
-    with watch.lock:
-        report.show_result("dry-run", transactions, ())
-        if conflict := report.find_conflict():
-            raise conflict
 
 
 def _write(plan: _ObjectPlan, watch: PlanWatch, report: UndeleteReport, transactions: int) -> None:

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
     before_writing,
+    end_dry_run,
     error_text,
     open_writing_client,
     preview,
@@ -60,12 +61,7 @@ def _run(history: History, plan: Plan, span: Span | None, options: Options) -> N
         if problem := endangered.find_problem():
             report.warn(problem)
         if options.is_set("dry-run"):
-            if transactions and not report.is_json:
-                report.say(f"{UNCHANGED}. {report.command_heading}:\n  {report.command}\n")
-            with watch.lock:
-                report.show_result("dry-run", transactions, ())
-                if conflict := report.find_conflict():
-                    raise conflict
+            end_dry_run(watch, report, transactions, f"{report.command_heading}:\n  {report.command}")
             return
         if transactions:
             if not options.is_set("yes"):
