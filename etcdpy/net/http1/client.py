@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from httptools import HttpParserError, HttpResponseParser
 
 from etcdpy.net.http1.flow_control import FlowControl
-from etcdpy.net.http1.listening import enable_keepalive
+from etcdpy.net.http1.listening import check_port, enable_keepalive
 from etcdpy.net.http1.name_lookups import find_addresses
 from etcdpy.net.tls.alerts import explain
 
@@ -227,6 +227,7 @@ class HttpClient:
             return protocol
         if self._local_address is not None:
             options["local_addr"] = (self._local_address, 0)
+        check_port(int(port))
         errors: list[OSError] = []
         for ip in await find_addresses(host):
             try:
@@ -237,8 +238,6 @@ class HttpClient:
                 raise
             except OSError as error:
                 errors.append(error)
-            except OverflowError:
-                raise OSError(f"address {port}: invalid port") from None
             else:
                 errors.clear()  # break a reference cycle through the tracebacks
                 return protocol

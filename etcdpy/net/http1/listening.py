@@ -61,6 +61,7 @@ async def bind(
             and a name leaves its further addresses to them.
         options: passed to `create_server`.
     """
+    check_port(port)
     if is_wildcard(host) and not neighbors:
         hosts = [one for one, family in WILDCARDS.items() if is_local(family, (one, 0))]
         if port == 0 and socket.has_dualstack_ipv6():
@@ -81,6 +82,12 @@ async def bind(
     for listening in server.sockets:
         enable_keepalive(listening)  # accepted sockets inherit it
     return server
+
+
+def check_port(port: int) -> None:
+    """Raise OSError if a port is out of range. uvloop would use its lowest 16 bits."""
+    if not 0 <= port <= 0xFFFF:
+        raise OSError(f"address {port}: invalid port")
 
 
 @contextmanager
