@@ -180,10 +180,11 @@ def test_an_import_writes_in_batches_and_decodes_usual_puts_itself(
     assert [int.from_bytes(count) for _, count in disk.backend.items(Bucket.COUNTS)] == [3, 3, 3]
 
 
-def test_an_import_sums_each_record_once_and_fills_its_batches(disk: Disk, monkeypatch) -> None:
+@pytest.mark.parametrize("batch_bytes", [201, 300])
+def test_an_import_sums_each_record_once_and_fills_its_batches(disk: Disk, monkeypatch, batch_bytes) -> None:
     crc = Mock(wraps=checksums._crc)
     monkeypatch.setattr(checksums, "_crc", crc)
-    monkeypatch.setattr(record_import, "BATCH_BYTES", 300)
+    monkeypatch.setattr(record_import, "BATCH_BYTES", batch_bytes)
     kvs = [KeyValue(key=b"%0100d" % n, create_revision=2, mod_revision=2, version=1) for n in range(10)]
     records = [(encode_revision(2, sub), kv.SerializeToString()) for sub, kv in enumerate(kvs)]
     disk.backend.append = Mock(wraps=disk.backend.append)

@@ -95,6 +95,25 @@ def test_the_estimate_of_a_long_list_uses_the_counts_and_a_sample(disk: Disk) ->
     assert open_list(store, count_only=True, revision=2).estimate_size([]) == 2 * CHANGE_COST * COUNTED
 
 
+@pytest.mark.parametrize("limit", [0, 25])
+def test_a_sorted_list_knows_how_many_keys_are_left(disk: Disk, limit: int) -> None:
+    disk.put_all(KEYS[:40])
+    reader, kvs = open_list(Store(disk.backend, rows_max=10), sort_order="DESCEND", limit=limit), []
+    while not reader.at_end:
+        kvs += reader.read(3)
+        if kvs:
+            assert reader.keys_left == (limit or 40) - len(kvs)
+
+
+@pytest.mark.parametrize(("limit", "left_min", "left_max"), [(0, 800, 997), (25, 22, 22)])
+def test_the_keys_left_of_a_scan_come_from_the_counts(disk: Disk, limit, left_min, left_max) -> None:
+    disk.store = store = Store(disk.backend, rows_max=10, segment_keys_max=64)
+    disk.put_all(KEYS[:1000])
+    reader = open_list(store, limit=limit)
+    assert len(reader.read(3)) == 3
+    assert left_min <= reader.keys_left <= left_max
+
+
 def test_an_estimate_samples_no_value_beyond_the_limit(disk: Disk) -> None:
     disk.put_all(KEYS[2:9], bytes(3000))
     for _ in range(2):
