@@ -56,6 +56,7 @@ def set_small_limits() -> None:
     """Use small segments and steps, so that a few calls fill them."""
     for function in (wal.Log.open, wal.Log.create):
         function.__func__.__kwdefaults__["segment_bytes"] = SEGMENT_BYTES  # type: ignore[union-attr]
+    object.__setattr__(DEFAULT_LIMITS, "segment_bytes", SEGMENT_BYTES)  # a member passes its own size
     vars(defragment)["STEP_ROWS"] = 16
     vars(deletion)["LARGE_BYTES"] = 1
     for module in (receiving, utl_database):  # so that an import sorts in files, and merges them
@@ -256,6 +257,7 @@ class WholeLife(Scenario):
         where = bootstrap.layout(configuration(self._place / "reference"))
         assert len(list(where.snap_dir.glob("*.snap"))) == 1, "max_snapshots is 1"
         assert len(list(where.wal_dir.glob("*.wal"))) <= 2, "max_wals is 1, and one may have begun since"
+        assert not list(where.wal_dir.glob("0" * 16 + "-*.wal")), "the first segment was never purged"
 
     def run(self, directory: Path, acknowledge: Callable[[int], None]) -> None:
         async def run() -> None:
