@@ -37,6 +37,7 @@ class Outage(MixedCluster):
 
     Attributes:
         acknowledged: the revision of each acknowledged write, by key.
+        with_gaps: the copies of directories whose log lacks entries, because the member has got a snapshot.
     """
 
     def __init__(self, directory: Path, kind: Kind, size: int, *flags: str) -> None:
@@ -44,6 +45,7 @@ class Outage(MixedCluster):
         backup = (f"--backup-url={self.archive.as_uri()}", "--backup-interval=100ms")
         super().__init__(directory, [kind] * size, (*backup, "--unsafe-no-fsync", *flags))
         self.acknowledged: dict[bytes, int] = {}
+        self.with_gaps: set[Path] = set()
         self._count = 0
 
     def write(self, count: int = 1) -> None:
@@ -83,7 +85,10 @@ class Outage(MixedCluster):
     def copy_of(self, member: ClusterMember) -> Path:
         """Kill a member, and return a copy of its directory."""
         self.kill(member)
-        return copy(self.directory / member.name, self.directory / self._next(member.name))
+        target = copy(self.directory / member.name, self.directory / self._next(member.name))
+        if "received and saved database snapshot" in member.log_path.read_text():
+            self.with_gaps.add(target)
+        return target
 
     def copy_of_archive(self) -> str:
         target = self.directory / self._next("archive")

@@ -36,7 +36,7 @@ def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, recor
         chosen = rng.sample(directories, rng.randint(1, size - 1)) + rng.sample(archives, rng.randint(0, 1))
         sources = {one: has[one] for one in chosen}
         logged = set().union(*sources.values())
-        is_one_history = logged <= acknowledged and flags != SHORT_LOGS and seed % 4 != 3
+        is_one_history = logged <= acknowledged and outage.with_gaps.isdisjoint(chosen) and seed % 4 != 3
         for one in [one for one in chosen if rng.random() < 0.2]:
             del sources[one]
             sources.update([damaged_copy(utl, one, rng)])
