@@ -364,11 +364,13 @@ def test_a_mixed_cluster_is_healthy_and_stays_unchanged(stage, candidate, refere
     cluster = stage.cluster(kinds=[stage.kind, candidate, reference])
     stage.client(cluster.leader()).put("key", "value")
     eventually(lambda: set(cluster.versions()) == {"3.7.0"})
-    before = cluster.status(cluster.leader())
-    assert codes(stage.doctor(cluster.members[0].endpoint, "--hash")) <= BY_LOAD
-    after = cluster.status(cluster.leader())
-    assert after.header.revision == before.header.revision
-    assert after.raftIndex - after.raftTerm == before.raftIndex - before.raftTerm + 3  # the test writes
+    # Each member gets a test write. `--hash` also asks it for users and roles, and twice for its auth status.
+    for flags, entries in (([], 3), (["--hash"], 3 + 3 * 4)):
+        before = cluster.status(cluster.leader())
+        assert codes(stage.doctor(cluster.members[0].endpoint, *flags)) <= BY_LOAD
+        after = cluster.status(cluster.leader())
+        assert after.header.revision == before.header.revision
+        assert after.raftIndex - after.raftTerm == before.raftIndex - before.raftTerm + entries
 
 
 @slow
