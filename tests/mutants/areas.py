@@ -24,6 +24,7 @@ def each(template: str, names: str) -> list[str]:
 
 REPAIR, AGREEMENT = "file_decisions source_decisions hand_over", "copy_decision votes"
 RECIPES = "election lock* queue_* semaphore transaction unique_entry waiting_line work_queue"
+RECIPE_TESTS = "client_recipes client_ownership queue_retries semaphore waiting_line work_queue"
 AREAS = {
     "raft": Area(["raft/*.py"], ["raft"]),
     "wal": Area(["storage/wal/*.py"], ["storage/wal"]),
@@ -41,7 +42,7 @@ AREAS = {
     ),
     "recipes": Area(
         each("client/recipes/{}.py", RECIPES),
-        each("client/test_{}.py", "client_recipes client_ownership queue_retries semaphore work_queue"),
+        each("client/test_{}.py", RECIPE_TESTS),
         has_servers=True,
     ),
 }
