@@ -112,7 +112,7 @@ def test_steps_are_bounded_on_any_machine(size):
     first = kv_fields(kvs[:2500])
     buffer, chunks = ListBuffer(shared, first, sum(map(len, first))), []
     buffer.add(kv_fields(kvs[2500:]))
-    assert not buffer.has_room(BUFFERED_BYTES_MAX)
+    assert not buffer.has_capacity(BUFFERED_BYTES_MAX)
     while shared.memory.used:
         chunks.append(buffer.take())
     assert b"".join(chunks) == b"".join(kv_fields(kvs))

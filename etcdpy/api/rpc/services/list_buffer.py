@@ -36,7 +36,7 @@ class ListBuffer:
         self._size = 0
         self._reserve(size)
 
-    def has_room(self, size: int) -> bool:
+    def has_capacity(self, size: int) -> bool:
         """Return whether the member's memory budget allows `size` more bytes of this list."""
         shared = self._shared
         return shared.memory.used + size < min(shared.short_bytes // 2, BUFFERED_BYTES_MAX)

@@ -237,7 +237,7 @@ class MeasuredRange:
         buffer = self.buffer
         if buffer is not None:
             buffer.add(fields)
-            if not buffer.has_room(self.reader.keys_left * self.size // self.keys):
+            if not buffer.has_capacity(self.reader.keys_left * self.size // self.keys):
                 self.drop_buffer()
 
     def drop_buffer(self) -> None:
