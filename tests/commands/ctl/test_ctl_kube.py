@@ -382,6 +382,31 @@ def test_one_object_of_a_deleted_namespace_returns_with_dependents_that_went_fir
 
 
 @ETCDPY
+def test_a_second_run_adds_dependents_that_were_made_while_the_crd_was_terminating(scene):
+    newer = SECRET.but(path="shop/newer", owners=(STATEFUL_SET,))
+    scene.store(CRD.marked)
+    scene.store(newer)
+    own = scene.remove(WIDGET)
+    scene.remove(STATEFUL_SET, CLAIM, newer, CRD)
+    scene.store(CRD.but(life=2))
+    assert f"a second time with --deleted-at={own} " in scene.kube("undelete wd/db -n shop --yes")
+    scene.kube(f"undelete wd/db -n shop --yes --deleted-at={own}")
+    assert scene.has(WIDGET, STATEFUL_SET, CLAIM, newer)
+
+
+@ETCDPY
+def test_a_second_run_adds_objects_that_went_before_their_namespace(scene):
+    first, newer = scene.remove(SETTINGS), SECRET.but(path="shop/newer")
+    scene.store(newer)
+    began = scene.delete_shop(midway=lambda: scene.remove(newer))
+    output = scene.kube(f"undelete ns/shop --dry-run --deleted-at={first}")
+    assert (f"deleted later, at revision {began}." in output, "also deleted" in output) == (True, False)
+    assert "deleted later" not in scene.kube("undelete ns/shop --yes")
+    scene.kube(f"undelete ns/shop --yes --deleted-at={first}")
+    assert scene.has(*RESTORED, newer)
+
+
+@ETCDPY
 @pytest.mark.parametrize("code", [0, 1])
 def test_compactions_restart_the_scan_a_few_times(scene, monkeypatch, code):
     def compact_and_read(history, revision):

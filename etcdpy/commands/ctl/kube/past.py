@@ -19,7 +19,7 @@ from etcdpy.commands.ctl.kube.kinds import CRDS, NAMESPACES
 from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM
 from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, read_object
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-from etcdpy.commands.ctl.kube.selection import select
+from etcdpy.commands.ctl.kube.selection import select, why_never_restored
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
 from etcdpy.proto.kv_pb2 import KeyValue
 
@@ -49,7 +49,7 @@ class Past:
     Attributes:
         members: the root and all that belongs to it, in the order of writing.
         encrypted: the other objects that may belong to the root, but hide their owners.
-        is_partial: its namespace or CRD was being emptied at the moment.
+        is_partial: it can have had more dependents than those of the moment.
         revision: the moment.
         deleted_at: the revision at which the deletion began; 0 for the newest state of a snapshot.
         source: `history`, `backup` or `snapshot`.
@@ -94,13 +94,13 @@ class Past:
         if self._place not in self._objects:
             raise CommandError(f"{self._place} did not exist at revision {self.revision}; see `kube deleted`")
         self.root = self._objects[self._place]
-        self.members = self._select()
+        self.members = self._select(self.root)
         self.encrypted.difference_update(one.place for one in self.members)
         if container := self._terminating_container():
             self.is_partial = True
             self.notes.append(
-                f"Warning: {container} was terminating by then, so dependents that went earlier are missing. "
-                "To include them, pass the revision at which that deletion began as --deleted-at."
+                f"Warning: {container} was terminating by then, so this run lacks dependents that went "
+                "earlier. To get them, pass the revision at which that deletion began as --deleted-at."
             )
         self._objects.clear()
 
@@ -121,7 +121,12 @@ class Past:
         else:
             self.deleted_at = self._choose(deletions, current, found)
         self.revision = self.deleted_at - 1
-        if others := [str(one.began) for one in deletions if one.began not in (0, self.deleted_at)]:
+        own = min((one.began for one in deletions if one.began >= self.deleted_at), default=0)
+        if own > self.deleted_at:
+            self.notes.append(
+                f"It was deleted later, at revision {own}. Objects and changes from in between do not return."
+            )
+        if others := [str(one.began) for one in deletions if one.began not in (0, own)]:
             revisions = ", ".join(others[:OTHER_DELETIONS_MAX])
             self.notes.append(f"This name was also deleted at revision {revisions}; --deleted-at chooses.")
 
@@ -142,8 +147,14 @@ class Past:
         root = self._objects.get(self._place)
         if root is None or (began := find_mark(search.deletions())) <= root.create_revision:
             return False
-        self.deleted_at, self.revision = began, began - 1
         self.notes.append(f"It went with {container}, so it returns as it was before that deletion.")
+        if any(one.create_revision >= began and not why_never_restored(one) for one in self._select(root)):
+            self.notes.append(
+                "Warning: it got more dependents during that deletion. To add them, run this a second time "
+                f"with --deleted-at={self.deleted_at} before you start the controller manager."
+            )
+            self.is_partial = True
+        self.deleted_at, self.revision = began, began - 1
         self._objects.clear()
         self.encrypted.clear()
         self._values.execute("DELETE FROM pairs")
@@ -247,9 +258,9 @@ class Past:
             row = pair.key, None if is_decoded else place.namespace, pair.SerializeToString()
             self._values.execute("INSERT OR IGNORE INTO pairs VALUES (?, ?, ?)", row)
 
-    def _select(self) -> list[KubeObject]:
+    def _select(self, root: KubeObject) -> list[KubeObject]:
         """Select the members, after decoding the other namespaces that can have some."""
-        root, query = self.root, "SELECT pair FROM pairs WHERE undecoded_namespace"
+        query = "SELECT pair FROM pairs WHERE undecoded_namespace"
         if root.place.resource == CRDS or any(
             not one.place.namespace for one in select(root, self._objects.values()) if one is not root
         ):
