@@ -207,17 +207,23 @@ def test_single_member_returns_from_its_backup(install, tmp_path, kind):
     release.check()
 
 
-def test_an_interrupted_recovery_starts_no_empty_cluster(install):
-    release = install(1)
+@pytest.mark.parametrize("kind", [RECOVER, RESTORE])
+def test_an_interrupted_recovery_starts_no_empty_cluster(install, tmp_path, kind):
+    release = install(1, backup={"url": "file:///backup", "existingClaim": "archive"})
     (pod,) = release.pods
     release.etcdctl("put", "key", "value")
     release.written.add("key")
+    drill.wait_until_archived((tmp_path / "backup").as_uri(), 2)
     release.stop()
-    (pod.data / "data").rename(pod.data / "data.moving-1")
+    job = release.job(kind, "--timeout=1s")
+    shell, flags, script, name = job["command"]
+    interruption = 'mv() { case $2 in data | */data) exit 9; esac; command mv "$@"; }\n'
+    assert pod.run_job(job | {"command": [shell, flags, interruption + script, name]}).returncode == 9
 
     pod.start()
     assert "Run its Job again" in pod.wait()
 
-    release.run(release.job(RECOVER, "--timeout=1s"))
+    release.run(job)
+    assert [one.name.split("-")[0] for one in pod.data.glob("data.*")] == ["data.before"]
     release.start([pod])
     release.check()

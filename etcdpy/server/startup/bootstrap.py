@@ -7,6 +7,7 @@ node.
 
 from __future__ import annotations
 
+import glob
 import os
 import stat
 from contextlib import ExitStack
@@ -73,6 +74,8 @@ PRIVATE_MODE = 0o700
 STAGING_NAME = "etcdpyutl.tmp"
 # The subdirectories in which the manual prepares new data, because a data directory may be a mount point.
 PREPARED_NAMES = ("recovered", "restored", "salvaged")
+# What the Kubernetes Jobs add to the name of a data directory until the new member is in place.
+MOVING_PATTERN = ".moving-*"
 
 # Database key under which the member ID and cluster ID are stored.
 IDENTITY_KEY = b"member"
@@ -185,6 +188,11 @@ def check_is_usable(where: Layout) -> None:
                 f"{where.data_dir} has no member, but {name} data: move {prepared} into it, or move "
                 f"{prepared.parent} away to start without data"
             )
+    pattern = glob.escape(str(where.data_dir)) + MOVING_PATTERN
+    if not (where.data_dir / "member").exists() and (moved := glob.glob(pattern)):
+        raise DataDirectoryError(
+            f"a recovery was interrupted after it had moved the data to {moved[0]}. Run its Job again"
+        )
 
 
 def make_directories(path: Path) -> list[Path]:

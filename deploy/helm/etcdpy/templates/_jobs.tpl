@@ -46,13 +46,17 @@ if [ -f data/member/lock ] && ! flock -ns data/member/lock true; then
   echo "The member is running: scale the StatefulSet to 0 first."
   exit 1
 fi
+rm -rf restored
 {{- end }}
 peer=https://{{ $name }}-0.{{ include "etcdpy.domain" . }}:2380
 etcdpyutl backup restore "$ETCD_BACKUP_URL" "$@" --data-dir=restored --name={{ $name }}-0 \
   --initial-cluster="{{ $name }}-0=$peer" --initial-advertise-peer-urls="$peer"
-if [ -e data ]; then mv data "data.before-`date +%Y%m%d-%H%M%S`"; fi
+if [ -e data ]; then mv data "data.{{ if include "etcdpy.isPlain" . }}before{{ else }}moving{{ end }}-`date +%Y%m%d-%H%M%S`"; fi
 mv restored data
 {{- if not (include "etcdpy.isPlain" .) }}
+for data in data.moving-*; do
+  if [ -e "$data" ]; then mv "$data" "data.before-${data#data.moving-}"; fi
+done
 echo "$JOB_ID" >>finished-jobs
 sync finished-jobs
 {{- end }}

@@ -105,12 +105,6 @@ spec:
             export ETCD_FORCE_NEW_CLUSTER=true
           fi
           if [ ! -d "$ETCD_DATA_DIR/member/wal" ]; then
-            {{- if not (include "etcdpy.isPlain" .) }}
-            if ls -d "$ETCD_DATA_DIR".moving-* 2>/dev/null; then
-              echo "A recovery was interrupted after it had moved this data aside. Run its Job again."
-              exit 1
-            fi
-            {{- end }}
             members=$(etcdctl member list || true)
             case $members in *"unstarted, , $ETCD_INITIAL_ADVERTISE_PEER_URLS,"*)
               export ETCD_INITIAL_CLUSTER_STATE=existing
