@@ -407,8 +407,9 @@ def test_a_client_that_has_given_up_costs_no_handshake(run, authority, identity)
         ours = create_tls(authority, identity)
         async with serving(ours) as port:
             outgoing = ssl.MemoryBIO()
+            tls = authority.trust(identity).wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="127.0.0.1")
             with pytest.raises(ssl.SSLWantReadError):
-                authority.trust(identity).wrap_bio(ssl.MemoryBIO(), outgoing).do_handshake()
+                tls.do_handshake()
             # The loop does not run meanwhile, like that of a member without CPU time.
             with socket.create_connection(("127.0.0.1", port)) as client:
                 client.sendall(outgoing.read())
