@@ -81,9 +81,9 @@ class ArchivedKeys:
 
     def __init__(self, history: History, timeline: TimelineCatalog, moment: Moment) -> None:
         self._history = history
-        self._saved = sqlite3.connect("")  # a private file that is deleted with the process
         self._workspace = ExitStack()
         self.replay = self._workspace.enter_context(_replayed(timeline, moment))
+        self._saved = sqlite3.connect("")  # a private file that is deleted with the process
 
     def close(self) -> None:
         with self._workspace:
