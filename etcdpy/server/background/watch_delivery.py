@@ -2,8 +2,8 @@
 
 One response with ten events costs a client much less than ten responses. If revisions arrive faster than the
 clients can read them one by one, later revisions are delayed and delivered together. The delay is
-proportional to the number of responses just sent. There is no delay below 4000 revisions per second with 100
-watchers, or 400 per second with 1000 watchers.
+proportional to the number of responses just sent. There is no delay below 1000 revisions per second with 100
+watchers, or 100 per second with 1000 watchers.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from etcdpy.server.core.counters import WatchTimes
     from etcdpy.state.mvcc.watch import WatchHub
 
-# Time to send and read one response, measured with the server and the clients sharing two CPUs.
-RESPONSE_S: Final = 0.000_002_5
+# Time to send and read one response. With the server and the clients on two CPUs, it is up to 7.5 us.
+# Too high a value costs one short pause, but with too low a value the clients fall behind by seconds.
+RESPONSE_S: Final = 0.000_01
 # Delay per response sent, and the maximum delay (reached with 1000 watchers).
 PAUSE_S_PER_RESPONSE: Final = 0.000_02
 PAUSE_S_MAX: Final = 0.02

@@ -94,6 +94,19 @@ def test_a_burst_is_delivered_at_once_and_the_next_revisions_together() -> None:
     assert bench.hub.deliveries == [1, 1, 12, 1, 1]
 
 
+@pytest.mark.parametrize("rate", [90, 110, 150, 200, 350, 1000])
+def test_clients_on_a_slow_machine_do_not_fall_behind(rate: int) -> None:
+    bench, seconds, response_s = Bench(1000), 5, 0.000_007_5
+    began = bench.now
+    for number in range(seconds * rate):
+        due_at = began + number / rate
+        if bench.scheduled and bench.scheduled[0][0] <= due_at:
+            bench.run_timer()
+        bench.now = due_at
+        bench.apply(1)
+    assert bench.hub.delivered_responses * response_s < seconds
+
+
 def test_the_delay_has_a_maximum() -> None:
     bench = Bench(1_000_000)
     bench.apply(1)
