@@ -50,6 +50,7 @@ class Past:
         members: the root and all that belongs to it, in the order of writing.
         encrypted: the other objects that may belong to the root, but hide their owners.
         is_partial: it can have had more dependents than those of the moment.
+        needs_second_run: it got dependents after the moment, and a note says how to add them.
         revision: the moment.
         deleted_at: the revision at which the deletion began; 0 for the newest state of a snapshot.
         source: `history`, `backup` or `snapshot`.
@@ -67,6 +68,7 @@ class Past:
         self.members: list[KubeObject] = []
         self.encrypted: set[Place] = set()
         self.is_partial = False
+        self.needs_second_run = False
         self.revision = 0
         self.deleted_at = self._options.number("deleted-at")
         self.source = next(
@@ -153,7 +155,7 @@ class Past:
                 "Warning: it got more dependents during that deletion. To add them, run this a second time "
                 f"with --deleted-at={self.deleted_at} before you start the controller manager."
             )
-            self.is_partial = True
+            self.is_partial = self.needs_second_run = True
         self.deleted_at, self.revision = began, began - 1
         self._objects.clear()
         self.encrypted.clear()

@@ -76,6 +76,8 @@ class UndeleteReport(PlanReport):
         yield f"{self.done}: {share}{count_text(planned, 'object')}{where}."
         if self.needs_stop and restored == planned:
             when = "When you have dealt with what was left out," if self.find_conflict() else "Now"
+            if self._past.needs_second_run:
+                when = "After the second run that the warning asks for,"
             yield f"{when} start the controller manager on each node, and then the operators. With kubeadm:"
             yield f"  {START_COMMAND}"
 
