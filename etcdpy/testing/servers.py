@@ -1,7 +1,7 @@
 """Temporary servers for the pytest fixtures: runs a `Cluster` of one or more members in a new directory.
 
 `Servers` implements the fixtures in `etcdpy.testing.pytest_plugin`, and also works without pytest. It
-provides the directory, the ports and the flags for a `Cluster`. Starting a server takes about 0.1 s (see
+provides the directory, the ports and the flags for a `Cluster`. Starting a server takes about 0.2 s (see
 `etcdpy.testing.starter`), so servers are never reused: each starts at revision 1, with no leases, users or
 alarms from an earlier test. Ports stay reserved while a server is stopped. Directories are removed together
 with their servers.

@@ -74,7 +74,7 @@ PRIVATE_MODE = 0o700
 STAGING_NAME = "etcdpyutl.tmp"
 # The subdirectories in which the manual prepares new data, because a data directory may be a mount point.
 PREPARED_NAMES = ("recovered", "restored", "salvaged")
-# What the Kubernetes Jobs add to the name of a data directory until the new member is in place.
+# What `recover.yaml` and the chart's Jobs add to a data directory's name until the new member is in place.
 MOVING_PATTERN = ".moving-*"
 
 # Database key under which the member ID and cluster ID are stored.
