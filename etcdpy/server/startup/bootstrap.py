@@ -348,8 +348,9 @@ def _stand_in_state(
     recovered: wal.Recovered,
     error: Exception,
 ) -> State:
-    """Return an empty state in place of an unusable database, until a peer has sent a copy of its own.
+    """Return an empty placeholder state for a member whose database is unusable.
 
+    The member runs with it until a peer has sent its database.
     If no peer can repair this member, raise `error` with advice.
     """
     is_alone: bool | None = True  # a member that is forced has the last copy

@@ -107,7 +107,10 @@ class PagedRead:
         return (self._steps_done, pending) if pending else None
 
     def give_up(self) -> tuple[str, str, str]:
-        """Fail the RPC because it delays a compaction. Return the client's address, user and method."""
+        """Fail this read, because a compaction has waited too long for it.
+
+        Return the client's address, its user name and the RPC's method.
+        """
         call = self._call
         user = self._client.shared.busiest_user([call])
         self._fail(Compacted("a response has delayed a compaction for too long"))
