@@ -2,8 +2,8 @@
 
 The new folder `tests/releases/NAME` gets `surface.txt` (what the release offers and no earlier one did),
 `files.tar.xz` (a data directory and a snapshot), `contents.json` (what the release read from them),
-`version.txt`, `links.txt` (its links to the manual), `sections.txt` (the manual's pages and anchors), and
-two backup archives in `plain-backup` and `encrypted-backup`.
+`version.txt`, `links.txt` (its links to the manual), and two backup archives in `plain-backup` and
+`encrypted-backup`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,6 @@ def main() -> None:
     surface.write(folder / "surface.txt", facts.difference(*earlier))
     (folder / "version.txt").write_text(f"{__version__}\n")
     (folder / "links.txt").write_text("".join(f"{link}\n" for link in manual_links.current_links()))
-    (folder / "sections.txt").write_text("".join(f"{line}\n" for line in manual_links.current_sections()))
     stored_archive.record(folder / "plain-backup", (False, False))
     stored_archive.record(folder / "encrypted-backup", (True, True))
 

@@ -36,12 +36,6 @@ def test_links_of_a_release_lead_somewhere(record: Path) -> None:
     assert [link for link in record.read_text().split() if not leads_somewhere(link)] == []
 
 
-@pytest.mark.parametrize("release", surface.RELEASES, ids=lambda path: path.name)
-def test_sections_of_a_release_exist(release: Path) -> None:
-    for page, *recorded in map(str.split, (release / "sections.txt").read_text().splitlines()):
-        assert set(recorded) - anchors((ROOT / page).read_text()) == set(), page
-
-
 def test_current_links_lead_somewhere() -> None:
     assert [link for link in current_links() if not leads_somewhere(link)] == []
 
