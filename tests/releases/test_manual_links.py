@@ -28,7 +28,7 @@ def leads_somewhere(link: str) -> bool:
 
 
 def test_links_are_recorded() -> None:
-    assert {"c9dae859", "8dcd93b7", "787c3b4e"} <= {record.parent.name for record in RECORDS}
+    assert {"c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428"} <= {record.parent.name for record in RECORDS}
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda path: path.parent.name)
