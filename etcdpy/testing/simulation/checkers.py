@@ -7,6 +7,7 @@ earliest point where it could be violated, so that the report contains the event
 - log matching: when Raft first returns an entry to be saved;
 - leader completeness: when a member becomes leader;
 - state machine safety: when Raft returns an entry to be applied; by then a quorum must have it on disk;
+- no term, vote or acknowledgement leaves a member before it is on disk: when a message is sent;
 - synced data survives a crash: when a member restarts;
 - no request is in the log twice, even a harmless one: when Raft returns the second copy to be applied;
 - a read index covers every entry committed before the request: when Raft returns the read index.
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 # How many recent configurations can supply a quorum. A leader can have up to two committed configuration
 # changes that it has not applied yet.
 CONFIGURATIONS = 3
+# These messages carry a term that nobody has entered yet.
+_PRE_VOTES = (MessageType.PRE_VOTE, MessageType.PRE_VOTE_RESP)
 
 
 class Violation(Exception):
@@ -75,24 +78,46 @@ class RaftChecker:
         self._configurations = [(len(founding), frozenset(ids))]
         self._votes: dict[tuple[int, int], int] = {}
         self._entries: dict[tuple[int, int], tuple[Entry, int | None]] = {}
+        # The term of the last entry of each append, by the leader's term and that entry's index.
+        self._appended_terms: dict[tuple[int, int], int] = {}
         self._requests: set[bytes] = set()
         self._history_id = 0
         self._read_floors: dict[bytes, int] = {}
         # For each committed entry, an upper bound on the term in which it was committed.
         self._commit_terms = [0] * len(self.committed)
 
-    def sent(self, message: Message) -> None:
-        """Check the votes in a message that is being sent."""
-        if message.type is MessageType.VOTE_RESP:
-            if not message.reject:
-                self._voted(message.from_, message.term, message.to)
-        elif message.type is MessageType.VOTE:
-            self._voted(message.from_, message.term, message.from_)
+    def sent(self, sender: int, message: Message) -> None:
+        """Check that a member has everything on disk that a message of its own promises."""
+        kind = message.type
+        if message.term > self.durable[sender].term and kind not in _PRE_VOTES:
+            raise Violation(f"{sender:x} sends {kind.name} before term {message.term} is on disk")
+        if kind is MessageType.VOTE:
+            self._voted(sender, message.term, sender)
+        elif kind is MessageType.VOTE_RESP and not message.reject:
+            self._voted(sender, message.term, message.to)
+        elif kind is MessageType.APP and message.entries:
+            last = message.entries[-1]
+            self._appended_terms[message.term, last.index] = last.term
+        elif kind is MessageType.APP_RESP and not message.reject:
+            self._acknowledged(sender, message.term, message.index)
 
     def _voted(self, voter: int, term: int, candidate: int) -> None:
         known = self._votes.setdefault((voter, term), candidate)
         if known != candidate:
             raise Violation(f"{voter:x} votes for {candidate:x} in term {term}, after {known:x}")
+        durable = self.durable[voter]
+        # A member that has saved a later term can never vote in this one again.
+        if durable.term == term and durable.vote != candidate:
+            raise Violation(f"{voter:x} votes for {candidate:x} in term {term} before that is on disk")
+
+    def _acknowledged(self, follower: int, term: int, index: int) -> None:
+        durable = self.durable[follower]
+        if durable.term > term:
+            return  # a later leader may have replaced the entry within the same save
+        entry_term = self._appended_terms.get((term, index))
+        is_saved = index < len(durable.terms) if entry_term is None else durable.has(index, entry_term)
+        if not is_saved:
+            raise Violation(f"{follower:x} acknowledges entry {index} in term {term} before it is on disk")
 
     def read_requested(self, context: bytes) -> None:
         """Record the commit index at the time when a member requests a read index."""

@@ -120,6 +120,11 @@ class SimDisk:
         """
         self.operations, self.allowed, self.short_write_bytes = 0, operations, short_write_bytes
 
+    @property
+    def is_synced(self) -> bool:
+        """Whether a power failure would leave the content of all open files unchanged."""
+        return all(file.durable is None for file in self._open.values())
+
     def after_crash(self, rng: random.Random) -> SimDisk:
         """Return the disk after a power failure."""
         return SimDisk(self.root.after_crash(rng))

@@ -503,7 +503,8 @@ class Process:
         try:
             job()
         except (wal.WalError, OSError) as error:
-            if self.machine.disk.allowed is None and not self._is_log_lost:
+            disk = self.machine.disk
+            if disk.allowed is None and not disk.fails_syncs and not self._is_log_lost:
                 raise
             self._is_log_lost = True
             return error
@@ -517,6 +518,8 @@ class Process:
 
         def run_and_record() -> None:
             job()
+            if not self.machine.disk.is_synced:
+                raise Violation(f"{self.machine.name} ends a save before it is on disk")
             checker = self.world.raft_checker
             if ready.snapshot is not None:
                 checker.saved_snapshot(self.machine.id, ready.snapshot.index)
@@ -540,7 +543,7 @@ class Process:
     # Stopping.
 
     def _failed(self, error: Exception) -> None:
-        """Handle a member's failure. Only a full disk or removal from the cluster is expected."""
+        """Handle a member's failure. Only a full or failing disk or removal from the cluster is expected."""
         if isinstance(error, PermanentlyRemoved):
             self.world.clock.later(0.0, lambda _: self.machine.remove())
         elif self._is_log_lost:

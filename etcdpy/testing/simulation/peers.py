@@ -43,7 +43,7 @@ _SENT_ONCE = (MessageType.PROP, MessageType.SNAP)
 
 
 class CheckedSender:
-    """Wraps the production `Transport` to check votes and to duplicate some messages.
+    """Wraps the production `Transport` to check all messages and to duplicate some.
 
     Raft must tolerate duplicates of every message except proposals. etcd 3.5.1 really does duplicate read
     index requests.
@@ -55,14 +55,13 @@ class CheckedSender:
         self._send = process.peers.transport.send
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send the messages, after checking any votes and scheduling random duplicates."""
+        """Send the messages, after checking them and scheduling random duplicates."""
         world, process = self._world, self._process
         rng, repeat = world.rng, world.network.repeat
         for message in messages:
             kind = message.type
-            if kind is MessageType.VOTE or kind is MessageType.VOTE_RESP:
-                world.raft_checker.sent(message)
-            elif kind is MessageType.APP and message.index < process.node.first_index - 1:
+            world.raft_checker.sent(process.machine.id, message)
+            if kind is MessageType.APP and message.index < process.node.first_index - 1:
                 world.events["entries from the write-ahead log"] += 1
             if (
                 repeat
