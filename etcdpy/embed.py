@@ -205,7 +205,7 @@ class Server:
 
     def _open_log_writer(self, loop: MemberLoop) -> LogWriter:
         if self.config.unsafe_no_fsync:
-            return LogWriter(loop.call_from_thread)
+            return LogWriter(loop.call_from_thread, skips_syncs=True)
         kernel = open_kernel_sync(loop.add_reader, self._loop.remove_reader)
         return LogWriter(loop.call_from_thread, kernel=kernel)
 

@@ -67,6 +67,16 @@ class ReadQueue:
         self._leader_checks.append(once)
         self.arrived.append(once)  # starts the round and receives its errors
 
+    def end_leader_checks(self) -> None:
+        """Call the leader checks without a confirmation. Only for a member that is not the leader."""
+        checks = self._leader_checks
+        self._leader_checks = []
+        if self._round is not None:
+            checks += self._round.leader_checks
+            self._round.leader_checks = []
+        for done in checks:
+            done(None)
+
     def wait_for(self, index: int, done: ReadDone) -> None:
         """Call `done` once `index` has been applied, without requesting a read index."""
         self.confirmed.append((index, [done]))

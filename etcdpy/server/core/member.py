@@ -309,7 +309,10 @@ class Member:
         self.wakeup.wake()
 
     def confirm_leader(self, done: ReadDone) -> None:
-        """Like `confirm_read`, but do not wait for entries to be applied, which can take seconds."""
+        """Like `confirm_read`, but do not wait for entries to be applied, which can take seconds.
+
+        `done` must check that this member is still the leader.
+        """
         if self.is_stopped:
             done(Stopped())
             return

@@ -1,17 +1,11 @@
-"""Writes a member's Raft log: on the event loop, in a thread, or with an asynchronous sync.
+"""Writes a member's Raft log, without making the event loop wait for a sync.
 
-`RaftStorage` turns a `Ready` into a job that persists it. `LogWriter` runs these jobs in order, in one of
-three ways:
+Any sync can take seconds, and keep-alives and reads need no disk. `RaftStorage` therefore turns a `Ready`
+into a job, and `LogWriter` runs these jobs in order, in one of two ways:
 
-- On the event loop, while the disk is fast. A good disk syncs in 0.1 ms, which is less than a round trip to a
-  thread, and one sync serves a whole batch of requests.
-- In a thread, while saves are slow on average, because a slow disk would otherwise delay every read. Timings
-  from the thread say little about the disk, since they include the wait for the GIL. An occasional save
-  therefore runs on the event loop as a probe. Probes become less frequent while the disk stays slow.
-- With an asynchronous kernel sync (`server.disk.kernel_sync`), where available: for large batches, and for
-  every batch on a slow disk. The event loop writes the entries and continues while the kernel syncs them.
-
-A save larger than `INLINE_BYTES_MAX` always runs in the thread.
+- The event loop copies a small append to the page cache, and the kernel syncs it in the background
+  (`server.disk.kernel_sync`). A frozen file system can block even that copy.
+- A thread runs all other jobs, and every job on a system without such syncs.
 
 Only one job runs at a time, so the log needs no lock. A failed write is permanent: the state on disk is
 unknown, so the failure is reported for this job and for all later ones.
@@ -41,17 +35,6 @@ if TYPE_CHECKING:
     Job = Callable[[], None]
     Done = Callable[[Exception | None], None]
 
-# While saves take longer than this on average, they run in the thread.
-QUICK_S: Final = 0.000_5
-# The average covers about this many saves.
-AVERAGE_OVER: Final = 16
-# Cap on each sample, as a multiple of `QUICK_S`, so that a single outlier does not mark the disk as slow.
-OUTLIER: Final = 4
-# Pause between two probes of a slow disk.
-PROBE_PAUSE_S_MIN: Final = 0.05
-PROBE_PAUSE_S_MAX: Final = 5.0
-# A save with at least this many entries implies enough clients to keep the event loop busy during the sync.
-SHARED_ENTRIES_MIN: Final = 8
 # On a busy disk, writing megabytes can block for tens of milliseconds even without a sync.
 INLINE_BYTES_MAX: Final = 512 << 10
 
@@ -75,27 +58,25 @@ class LogWrite:
 
     It can run in one step (`__call__`), or in two with an asynchronous sync between them (`begin`, `end`).
     An unchanged hard state is repeated, because only that record shows recovery where an append ends.
-
-    Attributes:
-        synced_entries: number of entries that one sync makes durable; 0 if the job cannot run in two steps.
     """
 
-    __slots__ = ("_entries", "_log", "_state", "_sync", "size_bytes", "synced_entries")
+    __slots__ = ("_entries", "_log", "_state")
 
-    def __init__(
-        self, log: Log, entries: list[tuple[int, bytes]], state: bytes | None, *, sync: bool
-    ) -> None:
+    def __init__(self, log: Log, entries: list[tuple[int, bytes]], state: bytes | None) -> None:
         self._log = log
         self._entries = entries
         self._state = state
-        self._sync = sync
-        self.synced_entries = 0 if log.is_full or not sync else len(entries)
-        self.size_bytes = 0
-        for _, encoded in entries:
-            self.size_bytes += len(encoded)
 
     def __call__(self) -> None:
-        self._log.append(self._entries, self._state or self._log.hard_state, sync=self._sync)
+        self._log.append(self._entries, self._state or self._log.hard_state, sync=True)
+
+    @property
+    def begins_quickly(self) -> bool:
+        """Whether `begin` is one small write. Read this only while no other job uses the log."""
+        size_bytes = 0
+        for _, encoded in self._entries:
+            size_bytes += len(encoded)
+        return size_bytes <= INLINE_BYTES_MAX and not self._log.is_full
 
     def begin(self) -> int:
         """Write without syncing. Return the descriptor of the file to sync."""
@@ -158,7 +139,7 @@ class RaftStorage:
         entries = [(entry.index, entry.encoded) for entry in ready.entries]
         encoded = None if state is None else raft_codec.encode_hard_state(state)
         if ready.snapshot is None:
-            return LogWrite(self._log, entries, encoded, sync=ready.must_sync)
+            return LogWrite(self._log, entries, encoded)
         snapshot = Snapshot.FromString(raft_codec.encode_snapshot(ready.snapshot))
 
         def append() -> None:
@@ -234,30 +215,26 @@ class RaftStorage:
 
 
 class LogWriter:
-    """A `Disk` that writes on the event loop, in its own thread, or with an asynchronous kernel sync.
+    """A `Disk` that syncs in the kernel's background or in its own thread.
 
     Args:
         call_soon: schedules a callback on the event loop, from any thread.
-        quick_s: the longest save that may block the event loop; 0 always uses the thread.
         clock: monotonic time in seconds.
         kernel: performs asynchronous syncs; None if the kernel does not support them.
+        skips_syncs: the log's syncs do nothing (`--unsafe-no-fsync`), so a small append finishes at once.
     """
 
     def __init__(
         self,
         call_soon: Callable[[Callable[[], None]], None],
         *,
-        quick_s: float = QUICK_S,
         clock: Callable[[], float] = time.perf_counter,
         kernel: KernelSync | None = None,
+        skips_syncs: bool = False,
     ) -> None:
         self._call_soon = call_soon
-        self._quick_s = quick_s
         self._clock = clock
-        self._average_s = 0.0
-        self._is_quick = False  # assume a slow disk until the first probe
-        self._probe_pause_s = PROBE_PAUSE_S_MIN
-        self._probe_at = clock()
+        self._skips_syncs = skips_syncs
         self._kernel = kernel
         # The job that the kernel is syncing, its callback, and the start time of the sync.
         self._syncing: tuple[LogWrite, Done, float] | None = None
@@ -269,29 +246,18 @@ class LogWriter:
         self._thread.start()
 
     def submit(self, job: Job, done: Done) -> bool:
-        if self._syncing is not None:
-            self._unfinished += 1
-            self._after_sync.append((job, done))
-            return False
-        is_large = isinstance(job, LogWrite) and job.size_bytes > INLINE_BYTES_MAX
-        if self._unfinished == 0 and self._failure is None and not is_large:
-            may_wait = self._is_quick or (self._quick_s > 0 and self._clock() >= self._probe_at)
-            entries_min = SHARED_ENTRIES_MIN if may_wait else 1
-            if self._kernel is not None and isinstance(job, LogWrite) and job.synced_entries >= entries_min:
-                return self._write_and_sync(self._kernel, job, done)
-            if may_wait:
-                self._run_here(job)
-                return self._check_failure(done)
-        self._unfinished += 1
-        self._jobs.put((job, done))
-        return False
-
-    def _check_failure(self, done: Done) -> bool:
-        """Return True if the last job was successful. Otherwise schedule `done` with the error."""
-        failure = self._failure
-        if failure is None:
-            return True
-        self._call_soon(lambda: done(failure))
+        is_idle = self._unfinished == 0 and self._failure is None
+        if is_idle and isinstance(job, LogWrite) and job.begins_quickly:
+            try:
+                if self._skips_syncs:
+                    job()
+                    return True
+                if self._kernel is not None:
+                    self._write_and_sync(self._kernel, job, done)
+                    return False
+            except Exception as error:  # noqa: BLE001  # the thread skips the job and reports the failure
+                self._failure = error
+        self._enqueue(job, done)
         return False
 
     def close_kernel(self) -> None:
@@ -304,22 +270,23 @@ class LogWriter:
         self._jobs.put(None)
         self._thread.join()
 
-    def _write_and_sync(self, kernel: KernelSync, job: LogWrite, done: Done) -> bool:
-        """Write a job and start an asynchronous sync. If AIO is unsupported, sync inline and return True."""
-        try:
-            descriptor = job.begin()
-            self._syncing = (job, done, self._clock())
-            if kernel.start(descriptor, self._synced):
-                self._unfinished += 1
-                return False
-            self._syncing = None
+    def _enqueue(self, job: Job, done: Done) -> None:
+        self._unfinished += 1
+        if self._syncing is None:
+            self._jobs.put((job, done))
+        else:
+            self._after_sync.append((job, done))
+
+    def _write_and_sync(self, kernel: KernelSync, job: LogWrite, done: Done) -> None:
+        """Write a job and start its sync. If the kernel refuses, the thread syncs from now on."""
+        descriptor = job.begin()
+        started_at = self._clock()
+        if kernel.start(descriptor, self._synced):
+            self._unfinished += 1
+            self._syncing = (job, done, started_at)
+        else:
             self.close_kernel()
-            job.sync()
-        except Exception as error:  # noqa: BLE001  # reported to the member, which stops
-            self._syncing = None
-            self._failure = error
-            return self._check_failure(done)
-        return True
+            self._enqueue(job.sync, done)
 
     def _synced(self, error: OSError | None) -> None:
         """Complete the save whose asynchronous sync has finished, then start the jobs queued behind it."""
@@ -335,25 +302,6 @@ class LogWriter:
         for item in waiting:
             self._jobs.put(item)
         done(failure)
-
-    def _run_here(self, job: Job) -> None:
-        """Run a job on the event loop and update the average that determines where later jobs run."""
-        began = self._clock()
-        self._run_job(job)
-        ended = self._clock()
-        took = ended - began
-        if self._is_quick:
-            self._average_s += (min(took, OUTLIER * self._quick_s) - self._average_s) / AVERAGE_OVER
-            if self._average_s >= self._quick_s:
-                self._is_quick = False
-                self._probe_at = ended + self._probe_pause_s
-        elif took < self._quick_s:
-            self._is_quick = True
-            self._average_s = took
-            self._probe_pause_s = max(self._probe_pause_s / 2, PROBE_PAUSE_S_MIN)
-        else:
-            self._probe_at = ended + self._probe_pause_s
-            self._probe_pause_s = min(2 * self._probe_pause_s, PROBE_PAUSE_S_MAX)
 
     def _run_job(self, job: Job) -> None:
         """Run a job in this thread. No other thread runs a job at the same time."""

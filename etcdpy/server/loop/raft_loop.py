@@ -105,8 +105,11 @@ class RaftLoop:
         self._extra_ticks = 0  # by how much the size of that flush extends its deadline
         self._flush_bytes = 0  # an estimate: the size of the entries that had queued up before it began
         self._tick_s = tick_s
+        self._election_ticks = member.config.election_ticks
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
+        self._saving_since = 0.0
+        self._skipped_ticks = 0  # during the save in progress
         self._held_messages: Sequence[Message] = ()
         self.on_turn_end: Callable[[], None] = lambda: None
         member.wakeup.listen(partial(call_soon, self._run_turn))
@@ -137,6 +140,12 @@ class RaftLoop:
             and self._background.repair.received is None  # a repair needs the log up to its database
         ):
             return  # drop it; the leader will resend the entries
+        elif (
+            self._skipped_ticks > self._election_ticks
+            and kind is MessageType.HEARTBEAT
+            and message.from_ == node.leader
+        ):
+            return  # each read causes a heartbeat, whose responses would pile up while the save hangs
         else:
             node.step(message)
             if kind is MessageType.HEARTBEAT_RESP or kind is MessageType.APP_RESP:
@@ -160,7 +169,10 @@ class RaftLoop:
         else:
             self._leader_monitor.report()
         self._ticked_at = now
-        node.tick()
+        if self._saving is not None and now - self._saving_since > self._tick_s:
+            self._skip_tick(now)
+        else:
+            node.tick()
         member.inbox.pending.expire(now, self._lost.timeout_error)
         # After a sleep the CPU's caches are cold, so even a call that does nothing is worth avoiding.
         if self._lost.terms:
@@ -177,6 +189,22 @@ class RaftLoop:
         if self._watches_flush or self.committed.queued_bytes or self._background.has_changes:
             self._check_flush()
         member.wakeup.wake()
+
+    def _skip_tick(self, now: float) -> None:
+        """Stop Raft's clock during a slow save, and serve the requests that need not wait for its end.
+
+        A member sends nothing while it saves. If all disks stall together, each member would take the others'
+        silence for a failure. A leader that stalls alone is still replaced, because the others keep ticking.
+        """
+        member = self._member
+        self._skipped_ticks += 1
+        self._request_read_index(member.reads.next_round(now))  # only a round can time out
+        if not member.is_leader:
+            # A change of leader is reported by the next `Ready`. Keep-alives would wait for it until their
+            # leases had expired, although they can be forwarded now.
+            member.state.lessor.demote()
+            member.reads.end_leader_checks()
+            self._peers.calls.leader_changed(member.leader_id)
 
     def check_delay(self, delay_s: float) -> None:
         """Record how late a tick is. If the event loop was blocked, log which work blocked it."""
@@ -296,6 +324,7 @@ class RaftLoop:
                     held_messages = ready.messages
             if job is not None and not self._disk.submit(job, self._saved):
                 self._saving, self._held_messages = ready, held_messages
+                self._saving_since = member.clock()
                 member.wakeup.is_saving = True
             elif held_messages:
                 self._transport.send(held_messages)
@@ -308,6 +337,7 @@ class RaftLoop:
     def _saved(self, failure: Exception | None) -> None:
         """Continue after an asynchronous save has finished."""
         ready, self._saving = self._saving, None
+        self._skipped_ticks = 0
         self._member.wakeup.is_saving = False
         assert ready is not None, "no save was in progress"
         if failure is not None:

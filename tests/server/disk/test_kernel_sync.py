@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import sys
+import threading
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -13,8 +14,8 @@ import pytest
 
 from etcdpy.proto.raft_pb2 import Entry, EntryType
 from etcdpy.server.disk.kernel_sync import KernelSync, open_kernel_sync
-from etcdpy.server.disk.log_writer import INLINE_BYTES_MAX, SHARED_ENTRIES_MIN, LogWrite, LogWriter
-from etcdpy.storage.wal import Log, LogFailed, SnapshotRecord
+from etcdpy.server.disk.log_writer import INLINE_BYTES_MAX, LogWrite, LogWriter
+from etcdpy.storage.wal import Log, LogFailed, RealFiles, SnapshotRecord
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -119,44 +120,112 @@ def encoded_entry(index: int) -> bytes:
     return Entry(Term=1, Index=index, Type=EntryType.EntryNormal, Data=b"data").SerializeToString()
 
 
+class Files(RealFiles):
+    """Records which threads sync, and can fail all writes."""
+
+    def __init__(self):
+        super().__init__()
+        self.syncing_threads = []
+        self.is_full = False
+
+    def fdatasync(self, descriptor):
+        self.syncing_threads.append(threading.current_thread().name)
+
+    def pwrite(self, descriptor, data, offset):
+        if self.is_full:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return super().pwrite(descriptor, data, offset)
+
+
 class Bench:
     """A log writer with a simulated kernel."""
 
-    def __init__(self, directory: Path) -> None:
-        self.log = Log.create(directory, b"metadata")
+    def __init__(self, directory: Path, **options: Any) -> None:
+        self.files = Files()
+        self.log = Log.create(directory, b"metadata", files=self.files, segment_bytes=4096)
+        self.files.syncing_threads.clear()
         self.kernel = Kernel()
+        self.now = 0.0
         self.later: list[Callable[[], None]] = []
         self.reported: list[Exception | None] = []
-        kernel: Any = self.kernel
-        self.disk = LogWriter(self.later.append, kernel=kernel)
+        options.setdefault("kernel", self.kernel)
+        self.disk = LogWriter(self.later.append, clock=lambda: self.now, **options)
+
+    def await_thread(self) -> None:
+        eventually(lambda: self.later)
+        self.later.pop(0)()
+
+    def close(self) -> None:
+        self.disk.close_kernel()
+        self.disk.close()
+        self.log.close()
 
     def write(self, entries: int) -> bool:
         first = self.log.last_index + 1
         batch = [(index, encoded_entry(index)) for index in range(first, first + entries)]
-        return self.disk.submit(LogWrite(self.log, batch, None, sync=True), self.reported.append)
+        return self.disk.submit(LogWrite(self.log, batch, None), self.reported.append)
 
 
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     bench = Bench(tmp_path / "wal")
     yield bench
-    bench.disk.close_kernel()
-    bench.disk.close()
-    bench.log.close()
+    bench.close()
 
 
 def test_a_batch_is_reported_after_the_kernel_has_synced_it(bench: Bench) -> None:
-    assert bench.write(1), "a single entry is synced on the event loop"
-    assert not bench.write(SHARED_ENTRIES_MIN)
-    assert bench.log.metrics.syncs_s.count == 1
+    for count in range(3):
+        assert not bench.write(1)
+        assert bench.log.metrics.syncs_s.count == count
+        assert (bench.reported, bench.later) == ([None] * count, [])
+        bench.kernel.end()
+    assert bench.reported == [None] * 3
+    assert bench.files.syncing_threads == []
+
+
+def test_without_the_kernel_only_the_thread_syncs(tmp_path):
+    bench = Bench(tmp_path / "wal", kernel=None)
+    for _ in range(3):
+        assert not bench.write(1)
+        bench.await_thread()
+    assert bench.files.syncing_threads == ["etcdpy-wal"] * 3
+    bench.close()
+
+
+def test_without_syncs_a_small_write_finishes_at_once(tmp_path):
+    bench = Bench(tmp_path / "wal", kernel=None, skips_syncs=True)
+    assert bench.write(1)
+    assert bench.log.last_index == 1
+    bench.close()
     assert (bench.reported, bench.later) == ([], [])
-    bench.kernel.end()
-    assert bench.reported == [None]
-    assert bench.log.metrics.syncs_s.count == 2
+
+
+@pytest.mark.parametrize("skips_syncs", [False, True])
+def test_a_write_that_fails_on_the_event_loop_is_final(tmp_path, skips_syncs):
+    bench = Bench(tmp_path / "wal", skips_syncs=skips_syncs)
+    for is_full in (True, False):
+        bench.files.is_full = is_full
+        assert not bench.write(1)
+        bench.await_thread()
+    assert [type(error) for error in bench.reported] == [LogFailed] * 2
+    assert bench.kernel.descriptors == []
+    bench.close()
+
+
+def test_a_write_does_not_overtake_a_job_of_the_thread(bench):
+    may_end = threading.Event()
+    bench.disk.submit(lambda: may_end.wait(60), bench.reported.append)
+    bench.write(1)
+    assert bench.log.last_index == 0
+    may_end.set()
+    bench.await_thread()
+    bench.await_thread()
+    bench.write(1)
+    assert len(bench.kernel.descriptors) == 1, "the kernel is used again once the thread is idle"
 
 
 def test_later_jobs_wait_for_the_kernel(bench: Bench) -> None:
-    bench.write(SHARED_ENTRIES_MIN)
+    bench.write(1)
     ran: list[str] = []
     assert not bench.disk.submit(lambda: ran.append("snapshot"), bench.reported.append)
     assert ran == []
@@ -166,10 +235,10 @@ def test_later_jobs_wait_for_the_kernel(bench: Bench) -> None:
 
 
 def test_a_sync_that_fails_is_final(bench: Bench) -> None:
-    bench.write(SHARED_ENTRIES_MIN)
+    bench.write(1)
     bench.kernel.end(OSError(errno.EIO, "the disk is gone"))
     assert isinstance(bench.reported[0], LogFailed)
-    assert not bench.write(SHARED_ENTRIES_MIN)
+    assert not bench.write(1)
     bench.disk.close()
     assert len(bench.kernel.descriptors) == 1, "a log that failed is not synced again"
 
@@ -183,7 +252,7 @@ def test_a_sync_does_not_report_the_failure_of_a_later_job(bench: Bench) -> None
     jobs = disk._jobs
     # A thread that runs each job immediately.
     disk._jobs = SimpleNamespace(put=lambda item: disk._run_job(item[0]) if item else jobs.put(None))
-    bench.write(SHARED_ENTRIES_MIN)
+    bench.write(1)
     bench.disk.submit(fail, bench.reported.append)
     bench.kernel.end()
     assert bench.reported == [None]
@@ -191,29 +260,30 @@ def test_a_sync_does_not_report_the_failure_of_a_later_job(bench: Bench) -> None
 
 def test_a_kernel_that_refuses_a_file_is_not_used_again(bench: Bench) -> None:
     bench.kernel.is_supported = False
-    assert bench.write(SHARED_ENTRIES_MIN), "synced on the event loop instead"
+    assert not bench.write(1)
+    bench.await_thread()
+    assert (bench.reported, bench.files.syncing_threads) == ([None], ["etcdpy-wal"])
     bench.kernel.is_supported = True
-    bench.write(SHARED_ENTRIES_MIN)
+    bench.write(1)
     assert bench.kernel.descriptors == []
 
 
-@pytest.mark.parametrize("count", [1, SHARED_ENTRIES_MIN])
+@pytest.mark.parametrize("count", [1, 8])
 def test_a_save_of_megabytes_runs_in_the_thread(bench, count):
     batch = [(index, bytes(INLINE_BYTES_MAX // count + 1)) for index in range(1, count + 1)]
-    assert not bench.disk.submit(LogWrite(bench.log, batch, None, sync=True), bench.reported.append)
+    assert not bench.disk.submit(LogWrite(bench.log, batch, None), bench.reported.append)
     assert bench.kernel.descriptors == []
-    eventually(lambda: bench.later)
-    bench.later.pop()()
+    bench.await_thread()
     assert (bench.reported, bench.log.last_index) == ([None], count)
 
 
-def test_a_write_to_a_full_segment_is_not_synced_by_the_kernel(tmp_path: Path) -> None:
-    log = Log.create(tmp_path / "wal", b"metadata", segment_bytes=4096)
-    job = LogWrite(log, [(1, bytes(5000))], None, sync=True)
-    assert job.synced_entries == 1
-    job()
-    assert LogWrite(log, [(2, b"")], None, sync=True).synced_entries == 0
-    log.close()
+def test_the_thread_starts_a_new_segment(bench: Bench) -> None:
+    bench.write(200)
+    bench.kernel.end()
+    assert not bench.write(1)
+    bench.await_thread()
+    assert set(bench.files.syncing_threads) == {"etcdpy-wal"}
+    assert len(bench.kernel.descriptors) == 1
 
 
 def test_a_batch_synced_by_the_kernel_is_recovered(tmp_path: Path) -> None:

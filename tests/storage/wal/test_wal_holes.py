@@ -147,7 +147,7 @@ def test_a_hole_that_hides_a_snapshot_of_the_leader_is_refused() -> None:
 def test_a_member_ends_each_append_with_a_hard_state(disk: SimDisk) -> None:
     log = Log.create(DIRECTORY, b"who", [], Writer.state(1, 0), segment_bytes=SEGMENT_BYTES, files=disk)
     for index in range(1, 20):
-        LogWrite(log, [Writer.entry(index, size=100)], None, sync=True)()
+        LogWrite(log, [Writer.entry(index, size=100)], None)()
     with pytest.raises(CorruptRecord):
         recover(zeroed(disk.read(PATH), 512))
 
