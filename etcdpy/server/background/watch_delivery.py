@@ -1,15 +1,10 @@
-"""Schedules the delivery of watch events: immediately, or in batches if the clients cannot keep up.
-
-One response with ten events costs a client much less than ten responses. If revisions arrive faster than the
-clients can read them one by one, later revisions are delayed and delivered together. The delay is
-proportional to the number of responses just sent. There is no delay below 1000 revisions per second with 100
-watchers, or 100 per second with 1000 watchers.
-"""
+"""Runs the watch hub: sends each batch of events when it is due (`state.mvcc.watch_pauses`), and times it."""
 
 from __future__ import annotations
 
+from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -18,13 +13,6 @@ if TYPE_CHECKING:
     from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.server.core.counters import WatchTimes
     from etcdpy.state.mvcc.watch import WatchHub
-
-# Time to send and read one response. With the server and the clients on two CPUs, it is up to 7.5 us.
-# Too high a value costs one short pause, but with too low a value the clients fall behind by seconds.
-RESPONSE_S: Final = 0.000_01
-# Delay per response sent, and the maximum delay (reached with 1000 watchers).
-PAUSE_S_PER_RESPONSE: Final = 0.000_02
-PAUSE_S_MAX: Final = 0.02
 
 
 class WatchDelivery:
@@ -37,34 +25,27 @@ class WatchDelivery:
         self._clock = clock
         self._times = times
         self._timer = timer
-        self._flushed_at = 0.0
         self._ticked_at = -inf
-        self._not_before = 0.0
-        self._is_scheduled = False
+        self._timers_at: list[float] = []  # when the running timers fire, the earliest last
         self._measured_responses = 0
         self._measured_events = 0
         hub.on_unsynced = scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
 
     def deliver(self) -> None:
         """Deliver the collected events now, or schedule their delivery."""
-        if self._is_scheduled:
-            return
-        pause_s = self._not_before - self._clock()
-        if pause_s <= 0:
-            self._flush()
-        else:
-            self._is_scheduled = True
-            self._timer.call_later(pause_s, self._flush)
+        self._flush(self._clock())
 
     def _catch_up(self) -> bool:
         """Send events to a batch of unsynced watchers. Return whether any remain."""
         started = self._clock()
-        has_more = self._hub.catch_up()
+        self._hub.catch_up()
         self._measure(started)
-        return has_more
+        self.deliver()
+        return self._hub.has_unsynced
 
     def tick(self, now: float, tick_s: float) -> None:
         """Send the progress responses that are due. Call this every `tick_s` seconds."""
+        self.deliver()  # an entry that fails leaves the events of the earlier ones behind
         # The tick after a late one comes sooner. It counts in full, or a response would wait for another.
         self._ticked_at = max(now, self._ticked_at + tick_s)
         started = self._clock()
@@ -81,13 +62,15 @@ class WatchDelivery:
             self._measured_responses, self._measured_events = hub.delivered_responses, hub.delivered_events
             self._times.responded(self._clock() - started, responses, events)
 
-    def _flush(self) -> None:
-        self._is_scheduled = False
-        hub, now = self._hub, self._clock()
-        since_s, self._flushed_at = now - self._flushed_at, now
-        revisions, before = hub.pending_revisions, hub.delivered_responses
-        hub.flush()
-        responses = hub.delivered_responses - before
-        self._measure(now)
-        if RESPONSE_S * revisions * responses >= since_s:
-            self._not_before = now + min(PAUSE_S_PER_RESPONSE * responses, PAUSE_S_MAX)
+    def _flush(self, now: float) -> None:
+        started = self._clock()
+        due_at = self._hub.flush_due(now)
+        self._measure(started)
+        if due_at < (self._timers_at[-1] if self._timers_at else inf):
+            self._timers_at.append(due_at)
+            self._timer.call_later(max(due_at - self._clock(), 0.0), partial(self._on_timer, due_at))
+
+    def _on_timer(self, due_at: float) -> None:
+        self._timers_at.remove(due_at)
+        # A timer can fire a little early, because the event loop rounds to milliseconds.
+        self._flush(max(self._clock(), due_at))

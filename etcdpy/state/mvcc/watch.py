@@ -9,8 +9,8 @@ Every call does a bounded amount of work. Responses that do not fit in one step 
 revision with too many events is *deferred* (`put_off`): its watchers become unsynced, and compactions wait
 for them. `catch_up` empties the outbox before it reads the store, so each watcher's responses stay in order.
 
-The hub runs on the event loop and uses no clock or socket: responses go to a `WatchSink`, `tick` takes the
-time as an argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` never calls the new
+The hub runs on the event loop and uses no clock or socket: responses go to a `WatchSink`, the time is an
+argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` never calls the new
 watcher's sink, so the sink can confirm the watch before its first event.
 """
 
@@ -19,11 +19,13 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 from itertools import islice
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.interval_tree import OPEN_END
 from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder
 from etcdpy.state.mvcc.watch_history import HistoryPass
+from etcdpy.state.mvcc.watch_pauses import Pauses
 from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, EmptyWatchRange, Watcher, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
@@ -58,13 +60,15 @@ class _PendingEvents:
     """The encoded, undelivered events of one or more revisions for one watcher group.
 
     Attributes:
+        fan_out: the number of watchers, in all groups, that receive events of the first revision.
         watchers: the recipients, fixed when the events enter the outbox.
         sent: the number of recipients served so far.
     """
 
-    __slots__ = ("events", "fields", "first_revision", "revision", "sent", "size", "watchers")
+    __slots__ = ("events", "fan_out", "fields", "first_revision", "revision", "sent", "size", "watchers")
 
-    def __init__(self, revision: int, fields: list[bytes], size: int) -> None:
+    def __init__(self, revision: int, fields: list[bytes], size: int, fan_out: int) -> None:
+        self.fan_out = fan_out
         self.first_revision = self.revision = revision
         self.fields = fields
         self.size = size
@@ -74,7 +78,7 @@ class _PendingEvents:
 
 
 class _ProgressCheck:
-    """A progress request, queued in the outbox after all responses up to `revision`."""
+    """A progress request, queued in the outbox after its watchers' responses up to `revision`."""
 
     __slots__ = ("done", "revision", "watchers")
 
@@ -101,6 +105,7 @@ class WatchHub:
         self._revision = store.revision
         self._watchers = WatcherSets()
         self._pending: dict[WatcherGroup, _PendingEvents] = {}
+        self._pauses = Pauses()
         self.pending_revisions = 0
         self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
         self._is_sending = False  # true from the start of a flush until the outbox is empty
@@ -201,7 +206,7 @@ class WatchHub:
             fragment=fragment,
         )
         if start_revision in (0, self._revision + 1):
-            self.flush()
+            self._flush_group_of(watcher)
             self._move(watcher, Cause.START_NOW, self._revision + 1)
         elif start_revision <= self._revision:
             self._move(watcher, Cause.START_IN_PAST, start_revision)
@@ -213,7 +218,7 @@ class WatchHub:
 
     def cancel(self, watcher: Watcher) -> None:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
-        self.flush()
+        self._flush_group_of(watcher)
         self._move(watcher, Cause.CANCELLED, watcher.next_revision)
 
     def _move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
@@ -222,9 +227,7 @@ class WatchHub:
         assert state is not None, f"{watcher} has no transition for {cause.name}"
         watchers = self._watchers
         if state is WatcherState.SYNCED and self._pending:
-            group = watchers.synced.group_of(watcher)
-            if group is not None and group in self._pending:
-                self._close_group(group)  # the watcher must not receive events of earlier revisions
+            self._close_group_of(watcher)  # the watcher must not receive events of earlier revisions
         had_unsynced = bool(watchers.arrivals)
         watchers.move(watcher, state, next_revision)
         if state is WatcherState.UNSYNCED and not had_unsynced:
@@ -292,6 +295,9 @@ class WatchHub:
         self.pending_revisions += 1
         encoder = EventEncoder(self._store.previous)
         budget = StepBudget()
+        fan_out = 0
+        for group in positions_by_group:
+            fan_out += len(group.watchers)
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
             fields: list[bytes] = []
@@ -304,7 +310,7 @@ class WatchHub:
                 # A previous value is damaged. A catch-up pass ends these watchers after their earlier events.
                 self.explain(error)
             if len(fields) == len(positions):
-                self._add_pending(group, revision, fields)
+                self._add_pending(group, revision, fields, fan_out)
             else:
                 self._close_pending()
                 self._defer(list(group.watchers), revision)
@@ -337,23 +343,49 @@ class WatchHub:
                 self._watchers.share_hold(watcher, hold)
                 self._move(watcher, Cause.DEFERRED, revision)
 
-    def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
+    def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes], fan_out: int) -> None:
         size = sum(map(len, fields))
         pending = self._pending.get(group)
         if pending is not None and pending.size + size > PENDING_BYTES_MAX:
             self._close_group(group)
             pending = None
         if pending is None:
-            self._pending[group] = _PendingEvents(revision, fields, size)
+            self._pending[group] = _PendingEvents(revision, fields, size, fan_out)
+            self._pauses.add(group)
         else:
             pending.revision = revision
             pending.fields += fields
             pending.size += size
 
+    def flush_due(self, now: float) -> float:
+        """Deliver the collected events of the groups whose pauses have ended. Return when the next is due.
+
+        Any work beyond one step is left to `catch_up`. Call this again after each of its steps.
+        """
+        if self._is_sending:
+            return inf
+        pauses = self._pauses
+        while pauses.next_due_at <= now:
+            group = pauses.take_first()
+            pending = self._pending.get(group)
+            if pending is not None:
+                pauses.start(group, pending.fan_out, now)
+                self._close_group(group)
+        self._send_some()
+        return pauses.next_due_at
+
     def flush(self) -> None:
-        """Deliver the collected events. Any work beyond one step is left to `catch_up`."""
+        """Deliver all collected events, without a pause. Any work beyond one step is left to `catch_up`."""
+        self._close_pending()
+        self._start_sending()
+
+    def _flush_group_of(self, watcher: Watcher) -> None:
+        """Flush one group. If all were flushed, the short watches of a busy lock would end all batching."""
+        self._close_group_of(watcher)
+        self._start_sending()
+
+    def _start_sending(self) -> None:
         if not self._is_sending:
-            self._close_pending()
             self._send_some()
 
     def _close_pending(self) -> None:
@@ -363,6 +395,11 @@ class WatchHub:
                 pending.watchers = tuple(group.watchers)
                 self._outbox.append(pending)
             self._pending = {}
+
+    def _close_group_of(self, watcher: Watcher) -> None:
+        group = self._watchers.synced.group_of(watcher)
+        if group is not None and group in self._pending:
+            self._close_group(group)
 
     def _close_group(self, group: WatcherGroup) -> None:
         pending = self._pending.pop(group)
@@ -421,7 +458,7 @@ class WatchHub:
             self._send_some()
         if not self._outbox:
             self._step_pass(min(limit_watchers, self._rows_max))
-            self.flush()
+            self._start_sending()
         return self.has_unsynced
 
     def _step_pass(self, watchers_max: int) -> None:
@@ -587,12 +624,14 @@ class WatchHub:
     def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
         """Call `done` with a revision that all `watchers` have reached, or with None if any is lagging.
 
-        `done` runs immediately unless the outbox has responses to send first. `watchers` is iterated only
+        `done` runs immediately unless the outbox has responses to send first. `watchers` is iterated again
         when the request reaches the front of the outbox.
         """
-        self._close_pending()
+        if self._pending:
+            for watcher in watchers:
+                self._close_group_of(watcher)
         self._outbox.append(_ProgressCheck(watchers, self._revision, done))
-        self.flush()
+        self._start_sending()
 
     def _check_progress(self, check: _ProgressCheck) -> int:
         """Answer a progress request, and return the cost in rows."""
@@ -615,7 +654,6 @@ class WatchHub:
         Returns:
             The number of streams whose interval has ended.
         """
-        self.flush()
         self._watchers.synced.sweep(self._rows_max)
         for watcher in self._watcher_timers.restart_expired(now, self._rows_max):
             if watcher.is_quiet:

@@ -20,14 +20,19 @@ if TYPE_CHECKING:
 
 
 class WatcherGroup:
-    """Watchers that receive the same events in the same form, in order of arrival."""
+    """Watchers that receive the same events in the same form, in order of arrival.
 
-    __slots__ = ("filters", "prev_kv", "watchers")
+    `due_at` and `is_queued` belong to `watch_pauses.Pauses`.
+    """
+
+    __slots__ = ("due_at", "filters", "is_queued", "prev_kv", "watchers")
 
     def __init__(self, prev_kv: bool, filters: int) -> None:
         self.prev_kv = prev_kv
         self.filters = filters
         self.watchers: dict[Watcher, None] = {}
+        self.due_at = 0.0
+        self.is_queued = False
 
     def accepts(self, event_type: int) -> bool:
         """Whether events of this type pass the filters."""

@@ -36,6 +36,9 @@ if TYPE_CHECKING:
 # A client with more unsent bytes than this counts as slow. This is several times the typical flow-control
 # window, but small compared with the largest response.
 PENDING_BYTES_MAX: Final = 1024 * 1024
+# All watches of a stream may get a batch at the same moment, which says nothing about the client's speed.
+# While memory is plentiful, the limit is therefore at least this much for each watch.
+PENDING_BYTES_PER_WATCH: Final = 128 * 1024
 # etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
@@ -119,7 +122,7 @@ class WatchStream:
                 self._send_progress()
             case _:
                 pass
-        pending_max = WRITABLE_BYTES if self._shared.is_short else PENDING_BYTES_MAX
+        pending_max = WRITABLE_BYTES if self._shared.is_short else self._pending_bytes_max()
         if self._is_reading and self._call.pending_bytes > pending_max:
             self._is_reading = False
             self._call.pause_reading()
@@ -229,7 +232,7 @@ class WatchStream:
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Send events in one response, or return False while the client is slow or memory is short."""
         call = self._call
-        if call.pending_bytes > PENDING_BYTES_MAX:
+        if call.pending_bytes > PENDING_BYTES_MAX and call.pending_bytes > self._pending_bytes_max():
             self._has_refused = True
             return False
         shared = self._shared
@@ -245,6 +248,11 @@ class WatchStream:
             response = events.response_cache[watch_id] = prefix + events.data
         call.send(response)
         return True
+
+    def _pending_bytes_max(self) -> int:
+        """Return the stream's limit. It takes at most half of the memory that is left before any pressure."""
+        spare_bytes = self._shared.short_bytes - self._shared.memory.used
+        return max(PENDING_BYTES_MAX, min(len(self._watchers) * PENDING_BYTES_PER_WATCH, spare_bytes))
 
     def _has_memory(self, events: EncodedEvents) -> bool:
         """Return whether the events fit in the memory budget. If they do not, schedule a later delivery."""
