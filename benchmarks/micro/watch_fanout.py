@@ -62,22 +62,16 @@ class BenchStore:
 
 
 class FramingSink:
-    """Encodes responses.
-
-    An encoded response is stored with the events, so that other watchers can use it, too.
-    """
+    """Encodes responses."""
 
     def __init__(self) -> None:
         self.frames: list[bytes] = []
         self.delivered = 0
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
-        frame = events.response_cache.get(watcher.watch_id)
-        if frame is None:
-            header = ResponseHeader(cluster_id=1 << 60, member_id=1 << 61, revision=revision, raft_term=2)
-            body = WatchResponse(header=header, watch_id=watcher.watch_id).SerializeToString() + events.data
-            frame = events.response_cache[watcher.watch_id] = b"\0" + len(body).to_bytes(4, "big") + body
-        self.frames.append(frame)
+        header = ResponseHeader(cluster_id=1 << 60, member_id=1 << 61, revision=revision, raft_term=2)
+        body = WatchResponse(header=header, watch_id=watcher.watch_id).SerializeToString() + events.data
+        self.frames.append(b"\0" + len(body).to_bytes(4, "big") + body)
         self.delivered += len(events)
         return True
 

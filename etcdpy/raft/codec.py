@@ -49,38 +49,22 @@ _encode_id: Final = lru_cache(64)(encode_varint)
 
 
 def encode_entries(entries: Iterable[Entry]) -> int:
-    """Fill in `encoded` for the entries that lack it. Return the total encoded size of all entries.
-
-    Consecutive entries usually share their type, term and high index bits. Those bytes are encoded only once,
-    which makes large batches cheap.
-    """
-    type_, term, high = -1, -1, -1
-    head = tail = b""
+    """Fill in `encoded` for the entries that lack it. Return the total encoded size of all entries."""
     size = 0
     for entry in entries:
-        if entry.encoded:
-            size += len(entry.encoded)
-            continue
-        if entry.term != term or entry.type != type_:
-            type_, term = entry.type, entry.term
-            head = b"\x08%b\x10%b\x18" % (_BYTES[type_], encode_varint(term))
-        index = entry.index
-        if index >> 7 != high:
-            high = index >> 7
-            tail = encode_varint(high) if high else b""
-        low = _BYTES[index & 127 | 128 if high else index]
-        data = entry.data
-        if data:
-            entry.encoded = b'%b%b%b"%b%b' % (head, low, tail, encode_varint(len(data)), data)
-        else:
-            entry.encoded = head + low + tail
-        size += len(entry.encoded)
+        size += len(encode_entry(entry))
     return size
 
 
 def encode_entry(entry: Entry) -> bytes:
     if not entry.encoded:
-        encode_entries((entry,))
+        head = b"\x08%b\x10%b\x18%b" % (
+            _BYTES[entry.type],
+            encode_varint(entry.term),
+            encode_varint(entry.index),
+        )
+        data = entry.data
+        entry.encoded = b"%b\x22%b%b" % (head, encode_varint(len(data)), data) if data else head
     return entry.encoded
 
 

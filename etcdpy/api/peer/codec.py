@@ -17,7 +17,6 @@ from etcdpy.proto.wire.integers import read_u64
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import Entry, Message, MessageType
-from etcdpy.raft.short_messages import ShortMessages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,10 +38,9 @@ class MessageEncoder:
 
     def __init__(self) -> None:
         self.heartbeat = _with_length(_LINK_HEARTBEAT)
-        self._codec = ShortMessages()
 
     def encode(self, message: Message) -> bytes:
-        return _with_length(self._codec.encode(message))
+        return _with_length(raft_codec.encode_message(message))
 
 
 class AppEncoder:
@@ -137,7 +135,6 @@ class MessageDecoder:
 
     def __init__(self) -> None:
         self._input = _Input()
-        self._codec = ShortMessages()
 
     def feed(self, data: bytes) -> Iterator[Message]:
         """Add `data` and yield each message that is now complete, skipping link heartbeats.
@@ -148,7 +145,7 @@ class MessageDecoder:
         self._input.add(data)
         while (body := self._input.take_field()) is not None:
             try:
-                message = self._codec.decode(body)
+                message = raft_codec.decode_message(body)
             except MalformedMessage as error:
                 raise MalformedStream(str(error)) from error
             if message.from_:  # only a link heartbeat may lack a sender

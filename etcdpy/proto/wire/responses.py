@@ -71,11 +71,6 @@ class HeaderEncoder:
         return self._encoded
 
 
-# Cache of the encoded tag and length of RangeResponse.kvs, by key-value size. Sizes repeat, so a large
-# response shares these objects. Larger sizes are rare and are not cached.
-_CACHED_SIZE_MAX: Final = 1 << 14
-_KV_PREFIXES: Final[list[bytes | None]] = [None] * _CACHED_SIZE_MAX
-
 # Range responses below this size are joined before sending, which is faster than sending parts.
 LIST_BYTES_MIN: Final = 1 << 16
 # Chunks below this size are cheaper to join than to queue as separate parts.
@@ -120,13 +115,7 @@ def kv_fields(kvs: list[bytes]) -> list[bytes]:
     """Return the key-values as RangeResponse fields, each preceded by a part with its tag and length."""
     parts = []
     for kv in kvs:
-        size = len(kv)
-        prefix = _KV_PREFIXES[size] if size < _CACHED_SIZE_MAX else None
-        if prefix is None:
-            prefix = b"\x12" + encode_varint(size)
-            if size < _CACHED_SIZE_MAX:
-                _KV_PREFIXES[size] = prefix
-        parts.append(prefix)
+        parts.append(b"\x12" + encode_varint(len(kv)))
         parts.append(kv)
     return parts
 

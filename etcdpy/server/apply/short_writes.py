@@ -54,7 +54,7 @@ def apply_short_txn(
         if compare.target == TARGET_VALUE:
             succeeded = value_holds(compare, txn.get(compare.key))
         else:
-            succeeded = number_holds(compare, txn.current_before_write(compare.key))
+            succeeded = number_holds(compare, txn.current(compare.key))
         if not succeeded:
             break
     txn.finish_checks()

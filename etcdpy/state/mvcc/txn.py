@@ -49,8 +49,6 @@ class WriteTxn:
         "_changes",
         "_digest",
         "_events",
-        "_found_entry",
-        "_found_key",
         "_main",
         "_metrics",
         "_operations",
@@ -69,9 +67,6 @@ class WriteTxn:
         self._digest = self._main & _DIGEST_MASK  # the record of a deletion does not contain its revision
         self._metrics = store.metrics
         self._operations = 0
-        # The key and index entry cached by `current_before_write`. Valid until the first write.
-        self._found_key = b""
-        self._found_entry: bytes | None = None
         self.read_error: Exception | None = None
 
     @property
@@ -122,24 +117,10 @@ class WriteTxn:
     def current(self, key: bytes) -> KeyMeta | None:
         self._operations += 1
         self._metrics.ranges += 1
-        return self._meta(key, self._backend.get(_INDEX, key))
-
-    def _meta(self, key: bytes, entry: bytes | None) -> KeyMeta | None:
+        entry = self._backend.get(_INDEX, key)
         if self._store.checks_compares:
             return checked_meta(self._backend, key, entry)
         return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
-
-    def current_before_write(self, key: bytes) -> KeyMeta | None:
-        """Like `current`, but cache the index entry so that the first write need not look it up again.
-
-        Use this only in a transaction that runs in one step. Between steps, a compaction could remove the
-        cached entry of a deleted key.
-        """
-        self._operations += 1
-        self._metrics.ranges += 1
-        self._found_key = key
-        self._found_entry = entry = self._backend.get(_INDEX, key)
-        return self._meta(key, entry)
 
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
@@ -165,8 +146,7 @@ class WriteTxn:
         revision = encode_revision(main, self._changes)
         create_revision, version, lease_before, depth = main, 0, 0, 0
         previous = None
-        is_found = key == self._found_key and not self._changes
-        entry = self._found_entry if is_found else backend.get(_INDEX, key)
+        entry = backend.get(_INDEX, key)
         if entry is not None:
             if len(entry) == TOMBSTONE_BYTES:
                 depth = depth_of(backend, entry)
@@ -188,8 +168,7 @@ class WriteTxn:
         """Delete one key and return whether it existed. This is a faster form of `delete_range(key)`."""
         self._metrics.deletes += 1
         self._operations += 1
-        is_found = key == self._found_key and not self._changes
-        entry = self._found_entry if is_found else self._backend.get(_INDEX, key)
+        entry = self._backend.get(_INDEX, key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
             return False
         self._delete(key, entry)

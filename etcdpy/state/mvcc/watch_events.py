@@ -38,17 +38,14 @@ class EncodedEvents:
             between items.
         size: the total length of `fields` in bytes.
         rows: the cost of sending the events to one watcher, in the unit of `Store.rows_max`.
-        response_cache: for use by the sinks. Watchers with the same events and options share this object, so
-            a response encoded for one watcher can be reused for another with the same watch id.
     """
 
-    __slots__ = ("_count", "_data", "fields", "response_cache", "rows", "size")
+    __slots__ = ("_count", "_data", "fields", "rows", "size")
 
     def __init__(self, fields: Sequence[bytes], count: int = 0, size: int = 0) -> None:
         self.fields = fields
         self.size = size or sum(map(len, fields))
         self.rows = 1 + self.size // _ROW_BYTES
-        self.response_cache: dict[object, bytes] = {}
         self._count = count or len(fields)
         self._data: bytes | None = None
 

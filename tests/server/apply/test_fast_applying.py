@@ -169,15 +169,3 @@ def test_missing_record_halts_the_member(replicas, kind, reading):
     replica.backend.delete(Bucket.KEY, encode_revision(revision))
     with pytest.raises(BackendCorrupt, match="record at revision"):
         replica.apply(kind, reading)
-
-
-def test_only_the_first_write_uses_the_entry_of_a_compare(replicas):
-    store = replicas[0].state.store
-    txn = store.begin()
-    assert txn.current_before_write(b"a") is None
-    txn.put(b"a", b"1")
-    txn.put(b"a", b"2")
-    assert store.current(b"a").version == 2
-    assert txn.delete_key(b"a")
-    txn.end()
-    assert store.counts.total == 0

@@ -28,7 +28,6 @@ def open_list(store: Store, **fields):
         (lambda txn: txn.delete_range(b"a", b"z"), (0, 0, 0, 1)),
         (lambda txn: txn.get(b"a"), (1, 0, 0, 0)),
         (lambda txn: txn.current(b"a"), (1, 0, 0, 0)),
-        (lambda txn: txn.current_before_write(b"a"), (1, 0, 0, 0)),
         (lambda txn: txn.open_range(RangeRequest(key=b"a")), (1, 0, 0, 0)),
     ],
 )

@@ -172,7 +172,7 @@ class StoreMachine:
     def apply_at_once(self, operations: list[tuple]) -> WriteTxn:
         txn = self.store.begin()
         compared = self.rng.choice(operations)[1]
-        assert txn.current_before_write(compared) == txn.current(compared) == self.store.current(compared)
+        assert txn.current(compared) == self.store.current(compared)
         for name, key, *arguments in operations:
             if name == "put":
                 txn.put(key, *arguments)

@@ -5,10 +5,9 @@ from google_crc32c import extend
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.state.mvcc import Compacted, Store
+from etcdpy.state.mvcc import Compacted
 from etcdpy.storage.backend import Bucket
 from tests.state.mvcc.conftest import Disk
-from tests.state.mvcc.test_fetches import Spy
 
 
 def test_the_digest_is_the_one_that_members_of_other_releases_compute(disk: Disk) -> None:
@@ -28,7 +27,7 @@ def test_a_second_write_sees_the_first_and_reports_the_value_before_both(disk: D
     disk.put(b"a")
     disk.put(b"a") if existed else disk.delete(b"a")
     before, txn = store.get(b"a"), store.begin()
-    assert (txn.current_before_write(b"a") is not None) == existed
+    assert (txn.current(b"a") is not None) == existed
     txn.put(b"a", b"1")
     txn.put(b"a", b"2")
     assert KeyValue.FromString(txn.get(b"a")).version == 2 + 2 * existed
@@ -38,19 +37,6 @@ def test_a_second_write_sees_the_first_and_reports_the_value_before_both(disk: D
         (before, before, 0)
     }
     assert [one.mod_revision for one in store.events_between(3, 3)] == [3]
-
-
-@pytest.mark.patches
-@pytest.mark.parametrize("write", [lambda txn: txn.put(b"a", b""), lambda txn: txn.delete_key(b"a")])
-def test_a_compare_and_its_write_need_one_lookup(disk: Disk, write) -> None:
-    disk.put(b"a")
-    store = Store(Spy(disk.backend))
-    store.backend.take()
-    txn = store.begin()
-    txn.current_before_write(b"a")
-    write(txn)
-    store.previous(*txn.end())
-    assert [bucket for bucket, _ in store.backend.lookups] == [Bucket.INDEX, Bucket.KEY]
 
 
 def test_dropped_events_leave_narrow_spans(disk: Disk) -> None:

@@ -1,7 +1,7 @@
 """The Watch service (etcdserverpb.Watch), which multiplexes many watches on one stream.
 
 The watch hub encodes events once for all watchers. A response consists of a header, the watch ID and those
-encoded events; streams that use the same watch ID share the whole response.
+encoded events.
 
 Events are not queued for slow clients. While a stream has too many unsent bytes, or the server is low on
 memory, `deliver` refuses events and the hub remembers each watcher's position. When the stream can send
@@ -238,15 +238,11 @@ class WatchStream:
         shared = self._shared
         if shared.memory.used >= shared.short_bytes and not self._has_memory(events):
             return False
-        watch_id = watcher.watch_id
-        response = events.response_cache.get(watch_id)
-        if response is None:
-            prefix = self._prefix(watch_id, revision)
-            if events.size > COPIED_BYTES_MAX:
-                self._send_large(watcher, prefix, events)
-                return True
-            response = events.response_cache[watch_id] = prefix + events.data
-        call.send(response)
+        prefix = self._prefix(watcher.watch_id, revision)
+        if events.size > COPIED_BYTES_MAX:
+            self._send_large(watcher, prefix, events)
+        else:
+            call.send(prefix + events.data)
         return True
 
     def _pending_bytes_max(self) -> int:
