@@ -45,7 +45,7 @@ from etcdpy.state.auth.tokens import NO_USER, AuthInfo
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from etcdpy.state.auth.tokens import Tokens
+    from etcdpy.state.auth.tokens import Session, Tokens
     from etcdpy.state.cluster.membership import BucketWriter
 
 ROOT: Final = "root"
@@ -118,6 +118,10 @@ class AuthStore:
             if user is not None and info.password_id != passwords.password_id(user.password):
                 raise InvalidAuthToken
         return info
+
+    def session_of(self, token: str) -> Session | None:
+        """Return the session of a valid simple token, or None."""
+        return self.tokens.session_of(token.removeprefix(_BEARER))
 
     def required_index(self, token: str) -> int:
         """Return the log index that has to be applied before `identify` can check the token, or 0."""

@@ -46,6 +46,14 @@ class AuthInfo:
 NO_USER: Final = AuthInfo("", 0)
 
 
+@dataclass(slots=True)
+class Session:
+    """Proof that a user had a valid simple token. It is revoked with the user's tokens, but never expires."""
+
+    username: str
+    is_revoked: bool = False
+
+
 class Tokens:
     """A token provider (`--auth-token`). This base class is stateless, and creates and accepts no tokens."""
 
@@ -67,6 +75,10 @@ class Tokens:
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
         """Return the user of a token at the current `revision`, or None for an invalid token."""
+        return None
+
+    def session_of(self, token: str) -> Session | None:
+        """Return the session of a valid simple token, or None. This does not count as a use of the token."""
         return None
 
     def required_index(self, token: str) -> int:
@@ -102,6 +114,7 @@ class SimpleTokens(Tokens):
         # Maps each token to (user, time of last use). Sorted by last use, so expired tokens come first.
         self._uses: OrderedDict[str, tuple[str, float]] = OrderedDict()
         self._tokens_by_user: dict[str, set[str]] = {}
+        self._sessions: dict[str, Session] = {}  # by user
 
     def __len__(self) -> int:
         return len(self._uses)
@@ -136,6 +149,15 @@ class SimpleTokens(Tokens):
         self._uses.move_to_end(token)
         return AuthInfo(username, revision)
 
+    def session_of(self, token: str) -> Session | None:
+        use = self._uses.get(token)
+        if use is None:
+            return None
+        username, used_at = use
+        if self._clock() - used_at > self._ttl_s:
+            return None
+        return self._sessions.setdefault(username, Session(username))
+
     def required_index(self, token: str) -> int:
         """Return 0 for a known or malformed token, otherwise the token's log index plus one."""
         if token in self._uses:
@@ -152,10 +174,14 @@ class SimpleTokens(Tokens):
         self._is_enabled = False
         self._uses.clear()
         self._tokens_by_user.clear()
+        for username in list(self._sessions):
+            self.invalidate_user(username)
 
     def invalidate_user(self, username: str) -> None:
         for token in self._tokens_by_user.pop(username, ()):
             del self._uses[token]
+        if username in self._sessions:
+            self._sessions.pop(username).is_revoked = True
 
     def _expire(self, now: float) -> None:
         for _ in range(min(EXPIRED_TOKENS_MAX, len(self._uses))):

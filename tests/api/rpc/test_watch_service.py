@@ -22,9 +22,9 @@ WATCH = "/etcdserverpb.Watch/Watch"
 class Stream:
     """A Watch call, with methods for the client's side."""
 
-    def __init__(self, member: FakeMember, service: Watch | None = None) -> None:
+    def __init__(self, member: FakeMember, service: Watch | None = None, metadata: Any = None) -> None:
         self.member = member
-        self.call = RecordingCall(WATCH)
+        self.call = RecordingCall(WATCH, metadata)
         (service or Watch(member)).watch(self.call, b"")
 
     def send(self, **request: Any) -> None:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.wire.kv_requests import Operation
     from etcdpy.server.space.delete_size import DeletingRequest
+    from etcdpy.state.auth.tokens import Session
 
 # The metadata key that JSON gateways add to every forwarded RPC.
 GATEWAY_MARK: Final = "grpcgateway-accept"
@@ -39,11 +40,14 @@ def token_of(call: Call) -> str | None:
     return call.metadata.get("authorization") if token is None else token
 
 
-def auth_info(member: MemberView, call: Call) -> AuthInfo:
+def auth_info(member: MemberView, call: Call, session: Session | None = None) -> AuthInfo:
     """Return the caller's identity, or `NO_USER` if there is no token or certificate.
 
     This also assigns the connection to that user for fair scheduling, unless it has waiting calls. Then it
     belongs to their `busiest_user`.
+
+    Args:
+        session: identifies the caller if the token has expired.
 
     Raises:
         InvalidAuthToken: the token is invalid.
@@ -54,8 +58,10 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
         try:
             info = auth.identify(token)
         except InvalidAuthToken:
-            member.failure_log.rejected_token(call.peer)
-            raise
+            if session is None or session.is_revoked:
+                member.failure_log.rejected_token(call.peer)
+                raise
+            info = _named_user(session.username, auth.revision)
     elif member.config.client_cert_auth and GATEWAY_MARK not in call.metadata:
         name = call.certificate_name
         # An empty common name is treated as an unknown user.

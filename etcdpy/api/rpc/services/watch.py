@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import auth_info
+from etcdpy.api.rpc.grpc.permissions import auth_info, token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.state.auth.tokens import Session
     from etcdpy.state.mvcc.watch import Watcher
     from etcdpy.state.mvcc.watch_events import EncodedEvents
 
@@ -95,14 +96,22 @@ class WatchStream:
         self._awaits_memory = self._has_waited = False
         self._is_open = False
         self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
+        self._session: Session | None = None
 
     def start(self) -> None:
         """Register with the hub and receive requests."""
         self._is_open = True
+        self._find_session()
         self._hub.open_stream(self)
         self._call.on_message = self._on_message
         self._call.on_cancel = self._close
         self._call.on_writable = self._on_writable
+
+    def _find_session(self) -> None:
+        """Let the stream outlive its simple token's TTL, because a client cannot give it a new token."""
+        token = token_of(self._call)
+        if self._session is None and token is not None:
+            self._session = self._member.state.auth.session_of(token)
 
     # Client requests.
 
@@ -169,8 +178,9 @@ class WatchStream:
 
         Permissions are checked only here: a later change does not end a watch.
         """
+        self._find_session()  # without a quorum, the stream may have started before its login was applied
         try:
-            info = auth_info(self._member, self._call)
+            info = auth_info(self._member, self._call, self._session)
             # An empty key means the smallest key. Pass `range_end` exactly as the client sent it: an
             # open-ended range must not be checked as a single key (CVE-2026-73499).
             self._member.state.auth.check_read(info, request.key or b"\0", request.range_end)
