@@ -3,8 +3,8 @@
 Any sync can take seconds, and keep-alives and reads need no disk. `RaftStorage` therefore turns a `Ready`
 into a job, and `LogWriter` runs these jobs in order, in one of two ways:
 
-- The event loop copies a small append to the page cache, and the kernel syncs it in the background
-  (`server.disk.kernel_sync`). A frozen file system can block even that copy.
+- While saves follow each other quickly, the event loop copies a small append to the page cache, and the
+  kernel syncs it in the background (`server.disk.kernel_sync`). A frozen file system can block that copy.
 - A thread runs all other jobs, and every job on a system without such syncs.
 
 Only one job runs at a time, so the log needs no lock. A failed write is permanent: the state on disk is
@@ -37,6 +37,9 @@ if TYPE_CHECKING:
 
 # On a busy disk, writing megabytes can block for tens of milliseconds even without a sync.
 INLINE_BYTES_MAX: Final = 512 << 10
+# A write changes the file's timestamp, so it blocks once ext4's journal has run into a stalled disk. The
+# event loop therefore writes only if the previous job began, and ended, within this time.
+RECENT_S: Final = 0.05
 
 
 class Disk(Protocol):
@@ -235,6 +238,7 @@ class LogWriter:
         self._call_soon = call_soon
         self._clock = clock
         self._skips_syncs = skips_syncs
+        self._submitted_at = clock()
         self._kernel = kernel
         # The job that the kernel is syncing, its callback, and the start time of the sync.
         self._syncing: tuple[LogWrite, Done, float] | None = None
@@ -246,13 +250,16 @@ class LogWriter:
         self._thread.start()
 
     def submit(self, job: Job, done: Done) -> bool:
+        now = self._clock()
+        is_recent = now - self._submitted_at < RECENT_S
+        self._submitted_at = now
         is_idle = self._unfinished == 0 and self._failure is None
         if is_idle and isinstance(job, LogWrite) and job.begins_quickly:
             try:
                 if self._skips_syncs:
                     job()
                     return True
-                if self._kernel is not None:
+                if is_recent and self._kernel is not None:
                     self._write_and_sync(self._kernel, job, done)
                     return False
             except Exception as error:  # noqa: BLE001  # the thread skips the job and reports the failure

@@ -183,6 +183,19 @@ def test_a_batch_is_reported_after_the_kernel_has_synced_it(bench: Bench) -> Non
     assert bench.files.syncing_threads == []
 
 
+@pytest.mark.parametrize(("sync_s", "pause_s"), [(1, 0), (0, 1)])
+def test_the_thread_writes_if_the_disk_may_have_stalled_since_the_last_write(bench, sync_s, pause_s):
+    bench.write(1)
+    bench.now += sync_s
+    bench.kernel.end()
+    bench.now += pause_s
+    bench.write(1)
+    assert len(bench.kernel.descriptors) == 1
+    bench.await_thread()
+    bench.write(1)
+    assert len(bench.kernel.descriptors) == 2
+
+
 def test_without_the_kernel_only_the_thread_syncs(tmp_path):
     bench = Bench(tmp_path / "wal", kernel=None)
     for _ in range(3):

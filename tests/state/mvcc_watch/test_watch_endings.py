@@ -75,6 +75,7 @@ def test_a_damaged_previous_value_ends_only_the_watchers_that_need_it(store, hub
     for key in (b"b", b"a", b"c"):
         hub.collect(store.revision + 1, store.write((key, b"v")))
     hub.watch(b"a", b"z", 5, watch_id=2, sink=sink, prev_kv=True)
+    hub.flush()
     finish(hub)
     assert sink.errors == [(0, "explained: damaged")]
     assert [b"".join(key for _, keys in sink.keys(one) for key in keys) for one in range(3)] == [

@@ -39,7 +39,8 @@ def test_large_responses_count_as_several(store, hub, sink):
     watch(hub, sink, 3)
     watch(hub, sink, 7, filters=[1])
     collect(store, hub, b"k", value=bytes(20_000))
-    assert responses_of_steps(hub) == [4, 4, 2]
+    hub.flush()
+    assert [hub.delivered_responses, *responses_of_steps(hub)] == [4, 4, 2]
     assert len(set(map(id, sink.batches))) == 2
     put(store, hub, b"k", value=bytes(20_000))
     assert len(sink.batches) == 20
