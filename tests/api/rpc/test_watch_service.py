@@ -85,17 +85,6 @@ def test_events_have_the_id_of_their_watch(member: FakeMember, stream: Stream) -
     assert sorted(response.watch_id for response in stream.receive()) == [0, 7, 300]
 
 
-def test_streams_with_the_same_id_share_the_response(member: FakeMember) -> None:
-    service = Watch(member)
-    first, second = Stream(member, service), Stream(member, service)
-    first.create()
-    second.create()
-    first.call.sent.clear()
-    second.call.sent.clear()
-    member.write(b"a", b"1")
-    assert first.call.sent[0] is second.call.sent[0]
-
-
 def rejection(stream: Stream) -> str:
     (response,) = stream.receive()
     assert (response.created, response.canceled, response.watch_id) == (True, True, -1)
@@ -307,6 +296,18 @@ class TestSlowClients:
         member.state.hub.catch_up()
         values = [event.kv.value for response in stream.receive() for event in response.events]
         assert values[1:] == [b"1", b"2", b"3"]
+
+    @pytest.mark.parametrize(("spare_mib", "accepted"), [(64, 100), (2, 70)])
+    def test_a_batch_for_many_watches_is_queued_if_memory_allows(
+        self, member, stream, monkeypatch, spare_mib, accepted
+    ):
+        shared = stream.call.client.shared
+        monkeypatch.setattr(shared, "short_bytes", shared.memory.used + (spare_mib << 20))
+        for _ in range(100):
+            stream.create()
+        stream.call.is_writable = False
+        member.write(b"a", bytes(30_000))
+        assert len(stream.call.queued) == accepted
 
     def test_requests_of_a_slow_client_are_not_read(self, member: FakeMember, stream: Stream) -> None:
         stream.create()

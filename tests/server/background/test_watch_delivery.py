@@ -1,137 +1,145 @@
-"""Watch events are delivered at once, or in batches if the clients could not keep up."""
+"""The first event is delivered at once. Each batch is followed by a pause in proportion to its responses."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections import defaultdict
 
 import pytest
 
-from etcdpy.server.background.watch_delivery import (
-    PAUSE_S_MAX,
-    PAUSE_S_PER_RESPONSE,
-    RESPONSE_S,
-    WatchDelivery,
-)
+from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
+from etcdpy.state.mvcc import WatchHub
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from etcdpy.testing.simulation.clock import SimClock
+from tests.state.mvcc_watch.conftest import FakeStore
 
 pytestmark = pytest.mark.patches
 
 
-class Hub:
-    """A hub with some watchers of all keys."""
-
-    def __init__(self, watchers: int) -> None:
-        self.watchers = watchers
-        self.pending_revisions = 0
-        self.delivered_responses = 0
-        self.delivered_events = 0
-        self.deliveries: list[int] = []
-
-    def flush(self) -> None:
-        self.deliveries.append(self.pending_revisions)
-        self.delivered_events += self.watchers * self.pending_revisions
-        self.pending_revisions = 0
-        self.delivered_responses += self.watchers
-
-
 class Bench:
-    """A member with a clock and a timer that the test controls."""
+    """A hub and its delivery on a simulated clock. `batches` has the sizes of each watcher's responses."""
 
-    def __init__(self, watchers: int) -> None:
-        self.now = 100.0
-        self.scheduled: list[tuple[float, Callable[[], None]]] = []
-        self.hub = Hub(watchers)
-        self.delivery = WatchDelivery(
-            self.hub, Scheduler(lambda step: None), lambda: self.now, self, WatchTimes()
-        )
+    def __init__(self):
+        self.clock = SimClock()
+        self.timers = 0
+        self.store = FakeStore()
+        self.hub = WatchHub(self.store)
+        scheduler = Scheduler(lambda step: self.call_later(0.002, step), self.clock.time, slice_s=0.0)
+        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, self, WatchTimes())
+        self.batches = defaultdict(list)
 
-    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
-        self.scheduled.append((self.now + delay_s, callback))
+    def call_later(self, delay_s, callback):
+        self.timers += 1
+        self.clock.later(delay_s, lambda _: callback())
 
-    def apply(self, revisions: int) -> None:
-        self.hub.pending_revisions += revisions
-        self.delivery.deliver()
+    def deliver(self, watcher, revision, events):
+        self.batches[watcher].append(len(events))
+        return True
 
-    def run_timer(self) -> float:
-        """Run the scheduled callback and return its delay."""
-        ((at, callback),) = self.scheduled
-        self.scheduled.clear()
-        waited, self.now = at - self.now, at
-        callback()
-        return waited
+    def watch(self, key, count=1, range_end=b"", start=0):
+        """Add some watchers, and return the last."""
+        for watch_id in range(count):
+            watcher = self.hub.watch(key, range_end, start, watch_id=watch_id, sink=self)
+        return watcher
 
+    def put(self, *keys):
+        for key in keys:
+            self.hub.collect(self.store.revision + 1, self.store.write((key, b"value")))
+            self.delivery.deliver()
 
-def test_events_are_delivered_at_once_if_clients_can_keep_up() -> None:
-    """Revisions arrive slightly slower than the clients could read them, one by one or a few together."""
-    bench = Bench(1000)
-    for number in range(20):
-        bench.now += 1000 * RESPONSE_S * 1.1 * (1 + number % 3)
-        bench.apply(1 + number % 3)
-    assert len(bench.hub.deliveries) == 20
-    assert not bench.scheduled
-
-
-def test_a_burst_is_delivered_at_once_and_the_next_revisions_together() -> None:
-    bench = Bench(100)
-    bench.apply(1)
-    bench.apply(1)  # no time has passed
-    assert bench.hub.deliveries == [1, 1]
-    for _ in range(12):
-        bench.apply(1)
-    assert bench.hub.deliveries == [1, 1]
-    assert bench.run_timer() == pytest.approx(100 * PAUSE_S_PER_RESPONSE)
-    assert bench.hub.deliveries == [1, 1, 12]
-    # This continues while more revisions arrive in each pause than the clients could read one by one.
-    bench.apply(1)
-    bench.run_timer()
-    assert bench.hub.deliveries == [1, 1, 12, 1]
-    bench.apply(1)
-    assert bench.hub.deliveries == [1, 1, 12, 1, 1]
+    def wait(self, seconds):
+        ended = []
+        self.clock.later(seconds, ended.append)
+        while not ended:
+            handler, argument = self.clock.next()
+            handler(argument)
 
 
-@pytest.mark.parametrize("rate", [90, 110, 150, 200, 350, 1000])
-def test_clients_on_a_slow_machine_do_not_fall_behind(rate: int) -> None:
-    bench, seconds, response_s = Bench(1000), 5, 0.000_007_5
-    began = bench.now
-    for number in range(seconds * rate):
-        due_at = began + number / rate
-        if bench.scheduled and bench.scheduled[0][0] <= due_at:
-            bench.run_timer()
-        bench.now = due_at
-        bench.apply(1)
-    assert bench.hub.delivered_responses * response_s < seconds
+@pytest.fixture
+def bench():
+    return Bench()
 
 
-def test_the_delay_has_a_maximum() -> None:
-    bench = Bench(1_000_000)
-    bench.apply(1)
-    bench.now += 0.001
-    bench.apply(1)
-    bench.apply(1)
-    assert bench.run_timer() == pytest.approx(PAUSE_S_MAX)
-    bench.apply(2)
-    bench.now += PAUSE_S_MAX
-    assert bench.hub.deliveries == [1, 1, 1]
-    bench.run_timer()
-    assert bench.hub.deliveries == [1, 1, 1, 2]
+@pytest.mark.parametrize(("watchers", "pause_s"), [(1, 0.0003), (10, 0.003), (100, 0.03), (1000, 0.1)])
+def test_the_events_of_a_pause_form_one_batch(bench, watchers, pause_s):
+    watcher = bench.watch(b"a", watchers)
+    bench.put(b"a", b"a", b"a")
+    bench.wait(0.99 * pause_s)
+    assert (bench.batches[watcher], bench.timers) == ([1], 1)
+    bench.wait(0.02 * pause_s)
+    assert bench.batches[watcher] == [1, 2]
+    bench.wait(pause_s)
+    bench.put(b"a")
+    assert (bench.batches[watcher], bench.timers) == ([1, 2, 1], 1)
 
 
-def test_few_watchers_have_almost_no_delay() -> None:
-    bench = Bench(1)
-    bench.apply(1)
-    bench.apply(1)
-    bench.apply(1)
-    assert bench.run_timer() < 0.0001
+@pytest.mark.parametrize(
+    "disturb",
+    [
+        lambda bench: None,
+        lambda bench: bench.delivery.tick(bench.clock.now, 0.1),
+        lambda bench: bench.hub.cancel(bench.watch(b"lock")),
+        lambda bench: bench.watch(b"other", start=1),
+        lambda bench: bench.hub.request_progress([bench.watch(b"other")], lambda revision: None),
+    ],
+    ids=["nothing", "ticks", "a lock", "catching up", "progress requests"],
+)
+def test_a_crowd_that_needs_several_steps_keeps_its_pauses(bench, disturb):
+    watcher = bench.watch(b"a", 4000)
+    for _ in range(50):
+        bench.put(b"a")
+        disturb(bench)
+        bench.wait(0.005)
+    bench.wait(0.1)
+    assert (len(bench.batches[watcher]), sum(bench.batches[watcher])) == (4, 50)
+
+
+@pytest.mark.parametrize(("keys", "ranges", "watchers"), [(1, 1, 100), (1, 100, 1), (5, 1, 20)])
+def test_the_responses_of_all_crowds_count_together(bench, keys, ranges, watchers):
+    names = [b"%d" % number for number in range(keys)]
+    for name in names:
+        for number in range(ranges):
+            bench.watch(name, watchers, b"%b/%d" % (name, number))
+    for _ in range(100):
+        bench.put(*names)
+        bench.wait(0.01)
+    bench.wait(0.1)
+    assert bench.hub.delivered_events == 10_000
+    assert bench.hub.delivered_responses < 4000
+
+
+def test_a_watcher_does_not_wait_for_the_crowd_of_another_key(bench):
+    crowd = bench.watch(b"a", 1000)
+    waiter = bench.watch(b"lock")
+    bench.put(b"a", b"a", b"lock")
+    assert bench.batches[waiter] == [1]
+    bench.put(b"lock")
+    bench.wait(0.001)
+    assert (bench.batches[waiter], bench.batches[crowd]) == ([1, 1], [1])
+    bench.wait(0.1)
+    assert bench.batches[crowd] == [1, 1]
+
+
+def test_progress_creation_and_cancellation_do_not_wait_for_a_pause(bench):
+    watcher = bench.watch(b"a", 100)
+    bench.put(b"a", b"a")
+    answers = []
+    bench.hub.request_progress(
+        [watcher], lambda revision: answers.append((revision, *bench.batches[watcher]))
+    )
+    assert answers == [(3, 1, 1)]
+    bench.put(b"a")
+    newcomer = bench.watch(b"a")
+    assert (bench.batches[watcher], bench.batches[newcomer]) == ([1, 1, 1], [])
+    bench.put(b"a")
+    bench.hub.cancel(newcomer)
+    assert bench.batches[newcomer] == [1]
 
 
 def ticks_with_progress(interval_s: float, times: list[float]) -> list[int]:
     """Return the numbers of the ticks, which are due every 100 ms, at which a progress timer expires."""
-    bench, timers, expired = Bench(1), ProgressTimers(interval_s), []
+    bench, timers, expired = Bench(), ProgressTimers(interval_s), []
     timers.add("watcher")
     bench.hub.tick = lambda now: expired.append(timers.restart_expired(now, 1))
     for now in times:

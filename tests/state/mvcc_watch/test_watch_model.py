@@ -5,6 +5,7 @@ The model is a queue of expected events for each watcher. A sink checks each res
 
 from __future__ import annotations
 
+import math
 import random
 from collections import Counter, deque
 from dataclasses import dataclass, field
@@ -40,7 +41,8 @@ def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -
         machine.write: 20,
         machine.watch: 10,
         machine.catch_up: 25,
-        machine.hub.flush: 4,
+        machine.hub.flush: 1,
+        machine.flush_due: 8,
         machine.cancel: 3,
         machine.block: 3,
         machine.resume: 4,
@@ -133,6 +135,7 @@ class WatchMachine:
         self.written: list[Event] = []
         self.delivered: Counter[str] = Counter()
         self.unanswered = 0
+        self.now = 0.0
 
     def schedule(self) -> None:
         self.is_scheduled = True
@@ -194,6 +197,10 @@ class WatchMachine:
             sink.capacity = -1
             self.hub.resume(sink)
 
+    def flush_due(self) -> None:
+        self.now += self.rng.choice([0, 0.001])
+        assert self.hub.flush_due(self.now) > self.now
+
     def catch_up(self) -> None:
         """Like the server, call the hub only if it has announced work."""
         if self.is_scheduled:
@@ -235,8 +242,8 @@ class WatchMachine:
 
     def settle(self) -> None:
         self.resume()
-        self.hub.flush()
-        while self.is_scheduled:
+        while self.hub.flush_due(self.now) < math.inf or self.is_scheduled:
+            self.now += 0.01
             self.catch_up()
         assert not any(expected.events for expected in self.open.values())
         assert not self.store.holds
