@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from math import nan
 from statistics import median
 from typing import TYPE_CHECKING
 
@@ -36,7 +37,7 @@ def compare(options: argparse.Namespace, measure: Callable[[Kind], dict[str, flo
         figure: {name: round(median(one[name][figure] for one in rounds), 2) for name in kinds}
         for figure in rounds[0]["etcd"]
     }
-    ratios = {figure: row["etcdpy"] / row["etcd"] for figure, row in medians.items()}
+    ratios = {figure: row["etcdpy"] / (row["etcd"] or nan) for figure, row in medians.items()}
     print(" " * 20, *(f"{name:>10}" for name in kinds), " etcdpy / etcd")
     for figure, row in medians.items():
         print(f"{figure:20}", *(f"{value:10,.2f}" for value in row.values()), f"{ratios[figure]:14.2f}")

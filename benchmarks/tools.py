@@ -16,12 +16,15 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from google.protobuf.message import Message
 
 RUN_SECONDS_MAX = 600
@@ -96,13 +99,39 @@ def try_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
 
 def loadgen_result(endpoint: str, operation: str, **settings: float | str) -> dict[str, Any]:
     """Run `loadgen` like `try_loadgen`, and return all of its result."""
-    flags = [f"-{name}={value}" for name, value in settings.items()]
-    command = [str(build_loadgen()), f"-endpoint={endpoint}", f"-op={operation}", *flags]
+    command = _loadgen_command(endpoint, operation, settings)
     timeout = RUN_SECONDS_MAX + float(settings.get("seconds", 0))
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
     if done.returncode not in (0, 1) or not done.stdout:
         raise RuntimeError(f"{' '.join(command)}: {done.stdout}{done.stderr[-2000:]}")
     return dict(json.loads(done.stdout))
+
+
+class Sample(NamedTuple):
+    """Something that has happened to a client of `loadgen/sessions.go`."""
+
+    kind: str
+    began_ns: int
+    took_ms: float
+
+
+@contextmanager
+def loadgen_samples(endpoint: str, operation: str, **settings: float | str) -> Iterator[list[Sample]]:
+    """Run clients of `loadgen/sessions.go` during the block. The yielded list is filled at its end."""
+    command = _loadgen_command(endpoint, operation, settings)
+    samples: list[Sample] = []
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        process.stdout.readline()
+        yield samples
+        process.stdin.close()
+        samples += [Sample(*json.loads(line)) for line in process.stdout]
+    if process.returncode:
+        raise RuntimeError(f"{' '.join(command)} has failed")
+
+
+def _loadgen_command(endpoint: str, operation: str, settings: dict[str, float | str]) -> list[str]:
+    flags = [f"-{name}={value}" for name, value in settings.items()]
+    return [str(build_loadgen()), f"-endpoint={endpoint}", f"-op={operation}", *flags]
 
 
 def grpc_frame(request: Message) -> bytes:

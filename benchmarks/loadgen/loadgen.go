@@ -70,6 +70,7 @@ type outcome struct {
 	Failed    int64          `json:"failed"`
 	FirstFail string         `json:"first_failure,omitempty"`
 	Seconds   float64        `json:"seconds"`
+	Began     int64          `json:"began_ns"` // since 1970
 	Rate      float64        `json:"rate"`
 	P50       float64        `json:"p50_ms"`
 	P99       float64        `json:"p99_ms"`
@@ -88,7 +89,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, mixed or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, mixed or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -116,12 +117,17 @@ func main() {
 	flag.StringVar(&s.certKey, "key", "", "file with its key")
 	flag.Parse()
 
-	if s.operation == "standby" {
-		standBy(s)
-		return
-	}
 	var result outcome
 	switch s.operation {
+	case "standby":
+		standBy(s)
+		return
+	case "sessions":
+		holdSessions(s)
+		return
+	case "probe-watches":
+		probeWatches(s)
+		return
 	case "watch":
 		result = fanOut(s, connectNow(s))
 	case "populate":
@@ -378,7 +384,7 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 	}
 	latencies := make([][]time.Duration, s.watchers)
 	var created, finished sync.WaitGroup
-	began := time.Now()
+	began := time.Unix(0, 0) // watchers in other processes read the times too
 	for i := 0; i < s.watchers; i++ {
 		created.Add(1)
 		finished.Add(1)
@@ -440,6 +446,7 @@ func putAll(ctx context.Context, s settings, clients []*clientv3.Client, began t
 }
 
 func summarize(latencies [][]time.Duration, took time.Duration) outcome {
+	began := time.Now().Add(-took)
 	var all []time.Duration
 	for _, some := range latencies {
 		all = append(all, some...)
@@ -454,7 +461,7 @@ func summarize(latencies [][]time.Duration, took time.Duration) outcome {
 	}
 	return outcome{
 		Count: count, Calls: count, Seconds: took.Seconds(), Rate: float64(count) / took.Seconds(),
-		P50: at(500), P99: at(990), P999: at(999), Max: at(1000),
+		P50: at(500), P99: at(990), P999: at(999), Max: at(1000), Began: began.UnixNano(),
 	}
 }
 
