@@ -3,15 +3,17 @@
     python protos/generate.py            write the modules
     python protos/generate.py --check    exit 1 and name the files that differ
 
-Needs grpcio-tools. The one change to protoc's output: our messages live in a descriptor pool of
+Needs grpcio-tools. We change protoc's output in two ways. Our messages live in a descriptor pool of
 their own (`etcdpy.proto.pool`). Python clients of etcd bring generated modules with the same message
 names, and the default pool refuses a second definition; with a private pool both can be imported
-into one process, which is what an embedded member in a test needs.
+into one process, which is what an embedded member in a test needs. And the modules do not check
+the version of protobuf; see `remove_version_check`.
 """
 
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -20,6 +22,11 @@ from grpc_tools import protoc
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCES = sorted((ROOT / "protos" / "etcdpy" / "proto").glob("*.proto"))
+VERSION_CHECK = (
+    r"# Protobuf Python Version: .*\n",
+    r"from google\.protobuf import runtime_version .*\n",
+    r"_runtime_version\.ValidateProtobufRuntimeVersion\([^)]*\)\n",
+)
 
 
 def generate(destination: Path) -> list[Path]:
@@ -31,7 +38,7 @@ def generate(destination: Path) -> list[Path]:
     written = sorted((destination / "etcdpy" / "proto").glob("*_pb2.py*"))
     for module in written:
         if module.suffix == ".py":
-            module.write_text(use_private_pool(module.read_text()))
+            module.write_text(remove_version_check(use_private_pool(module.read_text())))
     return written
 
 
@@ -45,6 +52,19 @@ def use_private_pool(source: str) -> str:
     if replaced.count("_pool.POOL") != 1:
         raise SystemExit("protoc's output has changed its form; look at use_private_pool")
     return replaced
+
+
+def remove_version_check(source: str) -> str:
+    """Remove protoc's version, and the check that refuses any protobuf older than it.
+
+    Many packages exclude the newest protobuf, and could not be installed beside us. Except for these lines,
+    the protoc of our lowest protobuf writes the same modules. If a later one changes them, run `.ci/lowest`.
+    """
+    for pattern in VERSION_CHECK:
+        source, count = re.subn(pattern, "", source)
+        if count != 1:
+            raise SystemExit("protoc's output has changed its form; look at remove_version_check")
+    return source
 
 
 def stale_files() -> list[str]:

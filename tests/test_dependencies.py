@@ -39,6 +39,14 @@ def test_releases_with_known_faults_are_excluded(name, version):
     assert version not in wanted.specifier
 
 
+def test_protobuf_6_is_accepted():
+    """dbt-core and apache-beam exclude protobuf 7."""
+    (wanted,) = [found for found in map(Requirement, PROJECT["dependencies"]) if found.name == "protobuf"]
+    assert "6.33.0" in wanted.specifier
+    for module in (ROOT / "etcdpy" / "proto").glob("*_pb2.py"):
+        assert "ValidateProtobufRuntimeVersion" not in module.read_text(), module.name
+
+
 def test_windows_needs_no_package_that_it_lacks():
     (uvloop,) = [one for one in map(Requirement, PROJECT["dependencies"]) if one.name == "uvloop"]
     assert not uvloop.marker.evaluate({"sys_platform": "win32"})
