@@ -46,6 +46,7 @@ from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import save_address_space
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
+from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
@@ -247,7 +248,8 @@ class Server:
     async def serve(self) -> None:
         """Start the member, wait until it has published its attributes, then open the client port."""
         if self.config.enable_distributed_tracing:
-            self._tracing = _tracing_type()(self.config, self.api)
+            self._tracing = _open_tracing(self.config)
+            self._tracing.attach(self.api)
         self._listeners = member_listeners(
             self.config,
             self.api,
@@ -485,29 +487,30 @@ async def start(
     """
     log = log or Logger.from_config(config)
     if config.enable_distributed_tracing:
-        _tracing_type()
+        await _open_tracing(config).close()  # a wrong setting must fail before a member is created
         log.info("distributed tracing setup enabled")
     if has_slow_checksums():
         log.warn(SLOW_CHECKSUMS)
     for warning in find_ineffective(config):
         log.warn(warning)
+    password = root_password or config.initial_root_password
     backup = _backup(config, log)
     bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
     audit = None
     try:
         audit = _audit(config, log)  # before a join, which changes the cluster
-        tls = _peer_tls(config, log)
         has_data = bootstrap.has_data(config)
         local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
         fields = config_report.settings(config, is_initialized=has_data, local_address=local_address)
         log.info("starting an etcd server", **fields)
+        if not has_data:
+            await _check_first_start(config, log, password)
+        tls = _peer_tls(config, log)
         if has_data and config.force_new_cluster:
             await _check_force(config, log, tls)
-        elif config.force_new_cluster:
-            log.warn("--force-new-cluster has no effect without data", data_dir=str(config.data_dir))
         if config.join:
-            server = await _join(config, log, tls, root_password or config.initial_root_password)
+            server = await _join(config, log, tls, password)
         else:
             server = Server(config, log, None if has_data else await find_cluster(config, log, tls, srv), tls)
     except BaseException:
@@ -518,7 +521,7 @@ async def start(
     server.lock = lock
     if audit is not None:
         server.attach_audit(audit)
-    server.root_password = root_password or config.initial_root_password
+    server.root_password = password
     server._secures_existing = bool(root_password)
     try:
         if backup is not None:
@@ -528,6 +531,29 @@ async def start(
         await server.stop()
         raise
     return server
+
+
+async def _check_first_start(config: Config, log: Logger, root_password: str) -> None:
+    """Try the settings of a member without data, and raise the error that would stop it later.
+
+    A new member stores IDs that derive from its flags, and discovery and `--join` register it elsewhere.
+    If it failed after that, a start with corrected flags would keep the old IDs and stay out of its cluster.
+    """
+    if config.force_new_cluster:
+        log.warn("--force-new-cluster has no effect without data", data_dir=str(config.data_dir))
+    where = bootstrap.layout(config)
+    with explained(where.backend):
+        bootstrap.check_no_database(where, _databases_before_start(config, log))
+    config.create_tokens()
+    if not (config.is_joining or config.join):
+        root_user.check_password(config, root_password)
+    # A generated certificate names the listen addresses and is kept, so the addresses are checked first.
+    await check_listen_urls(config)
+    urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls)
+    if any(url.is_secure for url in urls):
+        from etcdpy.api.rpc.port.tls import ServerTls  # imports `cryptography`
+
+        ServerTls(config, Logger.silent())  # the listeners log the warnings
 
 
 def _audit(config: Config, log: Logger) -> Audit | None:
@@ -565,11 +591,9 @@ async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password:
         from etcdpy.operations.join.decision import Found
         from etcdpy.operations.join.joiner import find_place
 
-        # If there is a database but no WAL, fail now, before this member removes itself from the cluster.
-        where = bootstrap.layout(config)
-        with explained(where.backend):
-            bootstrap.check_no_database(where, _databases_before_start(config, log))
         place = await find_place(config, log, tls, root_password)
+        if isinstance(place, Found):
+            root_user.check_password(config, root_password)
         settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
         if settings.is_joining and is_founder(config, place.cluster.local.id):
             root_user.mark_pending(config)  # the other founders were faster, but may not have finished
@@ -711,13 +735,16 @@ def _backup(config: Config, log: Logger) -> Backup | None:
     return Backup(config, log)
 
 
-def _tracing_type() -> type[Tracing]:
-    """Import and return `Tracing`. Raises StartFailed if the `tracing` extra is not installed."""
+def _open_tracing(config: Config) -> Tracing:
+    """Set up the export of spans. Raises StartFailed if a package is missing or a setting is wrong."""
     try:
         from etcdpy.operations.tracing.tracing import Tracing
     except ModuleNotFoundError as error:
         raise StartFailed(NEEDS_TRACING) from error
-    return Tracing
+    try:
+        return Tracing(config)
+    except Exception as error:  # OpenTelemetry's errors about its variables have no common type
+        raise StartFailed(f"cannot set up distributed tracing: {error}") from error
 
 
 async def _first(*futures: asyncio.Future[Any]) -> None:

@@ -49,6 +49,7 @@ def test_disk_fails_during_the_stop(tmp_path):
 
 
 def test_metrics_port_is_taken(tmp_path):
+    run_member(tmp_path, 1)
     client_port, peer_port = free_ports(2)
     taken = socket.create_server(("127.0.0.1", 0))
     client_url, peer_url = f"http://127.0.0.1:{client_port}", f"http://127.0.0.1:{peer_port}"

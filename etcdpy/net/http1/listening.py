@@ -7,8 +7,9 @@ import errno
 import ipaddress
 import os
 import socket
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.state.cluster.urls import is_ip
@@ -176,16 +177,16 @@ async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
         OSError: another socket is listening on the same address, although `bind` succeeded (SO_REUSEPORT).
     """
     for listener in listeners:
-        for bound in listener.sockets:
-            # If listen() fails, uvloop silently drops the socket, so call listen() here first.
-            name = bound.getsockname()
-            address = f"tcp {join_host_port(*name[:2])}" if isinstance(name, tuple) else f"unix {name}"
-            with (
-                naming_address(address),
-                socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate,
-            ):
-                duplicate.listen()
+        _listen(listener)  # if listen() fails in uvloop, it silently drops the socket
         await listener.start_serving()
+
+
+def _listen(listener: asyncio.Server) -> None:
+    for bound in listener.sockets:
+        name = bound.getsockname()
+        address = f"tcp {join_host_port(*name[:2])}" if isinstance(name, tuple) else f"unix {name}"
+        with naming_address(address), socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate:
+            duplicate.listen()
 
 
 async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
@@ -202,3 +203,38 @@ async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
     await asyncio.sleep(0)
     for listener in listeners:
         listener.close()
+
+
+async def check_listen_urls(config: Config) -> None:
+    """Bind all addresses of a member at the same time, and release them. Raises OSError."""
+    client_urls: list[Url] = []
+    for urls in (config.listen_client_urls, config.listen_client_http_urls, config.listen_metrics_urls):
+        client_urls += {url.address: url for url in urls}.values()  # http and https share a listener
+    listeners = []
+    with ExitStack() as bound:
+        for url in (*client_urls, *config.listen_peer_urls):
+            if await is_unix_socket_served(url):
+                continue  # binding would take it from a running member, although this start may still fail
+            remove_file = partial(Path(url.address).unlink, missing_ok=True)
+            if url.is_unix and url in client_urls:
+                remove_file()  # the client port replaces any file, the peer port only a socket
+            listener = await bind_url(asyncio.Protocol, url, config)
+            if url.is_unix:
+                bound.callback(remove_file)
+            bound.callback(listener.close)
+            listeners.append(listener)
+        # With SO_REUSEADDR, Linux lets two of our sockets bind the same port. Only listen() then fails.
+        for listener in listeners:
+            _listen(listener)
+
+
+async def is_unix_socket_served(url: Url) -> bool:
+    """Return whether `url` is a Unix socket on which a process listens. Binding silently replaces it."""
+    if not url.is_unix:
+        return False
+    try:
+        _, writer = await asyncio.open_unix_connection(url.address)
+    except OSError:
+        return False
+    writer.close()
+    return True

@@ -16,7 +16,7 @@ from urllib.parse import unquote
 from etcdpy.api.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM, parse_id
 from etcdpy.api.peer.port import STREAMS_CLOSE_TIMEOUT_S, bind_peer_url
 from etcdpy.net.http1.limits import HttpLimits
-from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
+from etcdpy.net.http1.listening import bind_url, close_listeners, is_unix_socket_served, start_listeners
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.net.http1.server import HttpServer
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.net.http1.messages import Request
-    from etcdpy.state.cluster import Url
     from etcdpy.state.cluster.bootstrap import Cluster
     from etcdpy.state.cluster.founding import FoundingReport
 
@@ -95,7 +94,8 @@ class WaitingPort:
             *config.listen_metrics_urls,
         )
         for url in (*config.listen_peer_urls, *client_urls):
-            await _check_socket_file(url)
+            if await is_unix_socket_served(url):
+                raise OSError(errno.EADDRINUSE, f"{url}: address already in use")
         servers: list[asyncio.Server] = []
         try:
             for url in config.listen_peer_urls:
@@ -169,15 +169,3 @@ class WaitingPort:
 
     def _log_error(self, error: Exception) -> None:
         self._log.error("failed to handle a request of a peer", error=repr(error))
-
-
-async def _check_socket_file(url: Url) -> None:
-    """Raise OSError if a process listens on a Unix socket. Binding would silently replace the socket file."""
-    if not url.is_unix:
-        return
-    try:
-        _, writer = await asyncio.open_unix_connection(url.address)
-    except OSError:
-        return
-    writer.close()
-    raise OSError(errno.EADDRINUSE, f"{url}: address already in use")

@@ -57,8 +57,8 @@ NO_CONTEXT = Context()
 class Tracing:
     """Traces the client RPCs of one member."""
 
-    def __init__(self, config: Config, api: MemberApi) -> None:
-        """Set up the exporter and start tracing the proposals of `api`."""
+    def __init__(self, config: Config) -> None:
+        """Set up the exporter."""
         self._rate = config.distributed_tracing_sampling_rate / SAMPLING_RATE_MAX
         self._random = Random()
         attributes = {"service.name": config.distributed_tracing_service_name}
@@ -76,6 +76,9 @@ class Tracing:
         self._propagator = TraceContextTextMapPropagator()
         self._current: Span | None = None
         """The span of the operation that is currently being handled."""
+
+    def attach(self, api: MemberApi) -> None:
+        """Start tracing the proposals of `api`."""
         api.propose = partial(self._propose, api.propose)
         api.hash_password = partial(self._hash_password, api.hash_password)
 
