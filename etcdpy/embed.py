@@ -40,12 +40,12 @@ from etcdpy.config import process
 from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.settings import Config
-from etcdpy.config.validation import NEEDS_TRACING
+from etcdpy.config.validation import missing_tracing_error
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import save_address_space
 from etcdpy.foundation.metrics.process import process_families
-from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
+from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.raft.errors import MalformedMessage
@@ -490,7 +490,7 @@ async def start(
         await _open_tracing(config).close()  # a wrong setting must fail before a member is created
         log.info("distributed tracing setup enabled")
     if has_slow_checksums():
-        log.warn(SLOW_CHECKSUMS)
+        log.warn(slow_checksums_warning())
     for warning in find_ineffective(config):
         log.warn(warning)
     password = root_password or config.initial_root_password
@@ -740,7 +740,7 @@ def _open_tracing(config: Config) -> Tracing:
     try:
         from etcdpy.operations.tracing.tracing import Tracing
     except ModuleNotFoundError as error:
-        raise StartFailed(NEEDS_TRACING) from error
+        raise StartFailed(missing_tracing_error()) from error
     try:
         return Tracing(config)
     except Exception as error:  # OpenTelemetry's errors about its variables have no common type

@@ -18,7 +18,7 @@ from etcdpy.config.logs.logger import Logger, check_log_settings
 from etcdpy.config.logs.outputs import BadLogSetting, Rotation, is_file
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.redaction import hide_in_message
-from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
+from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import Usage, find_path
@@ -95,9 +95,9 @@ def _check_flags(config: Config, found: Findings) -> None:
     found.warnings += [_line(text, fields) for text, fields in warnings if text not in validation.ROUTINE]
     found.warnings += find_ineffective(config)
     if has_slow_checksums():
-        found.warnings.append(SLOW_CHECKSUMS)
+        found.warnings.append(slow_checksums_warning())
     if config.enable_distributed_tracing and not all(map(find_spec, TRACING_PACKAGES)):
-        raise ConfigError(validation.NEEDS_TRACING)
+        raise ConfigError(validation.missing_tracing_error())
 
 
 def _check_log(config: Config, found: Findings) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
+from etcdpy.foundation.installation import install_command, source_directory
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
@@ -94,9 +95,11 @@ def _installed(name: str) -> str:
 
 
 def _faster_build() -> list[str]:
+    source = source_directory()
+    step = "run this" if source else "build the image, or run this with a clone of the source,"
     lines = ["This is the pure Python build. The compiled build needs much less CPU time."]
-    pip = _installed("pip")
-    step = f"run `{shlex.quote(pip)} install .`" if pip else "install etcdpy or build its image"
     if wants_sources():
-        return [*lines, f"To get it, unset {PURE}, and {step} if this message stays."]
-    return [*lines, f"To get it, {step} without {PURE}. That needs a C compiler."]
+        lines.append(f"To get it, unset {PURE}, and {step} if this message stays:")
+    else:
+        lines.append(f"To get it, {step} without {PURE}. That needs a C compiler:")
+    return [*lines, f"  {install_command(source or '/PATH/TO/CLONE')}"]

@@ -541,7 +541,7 @@ class BackupFlags:
     backup_url: str = flag(
         STRING,
         "",
-        "Archive all changes at this URL: file:///PATH, or with etcdpy-server[backup] s3://, gs:// or az://. "
+        "Archive all changes at this URL: file:///PATH, or with the backup extra s3://, gs:// or az://. "
         "Set it to none to confirm that this member should no longer be backed up.",
     )
     backup_retention_s: float = flag(
@@ -562,7 +562,7 @@ class TracingFlags:
     """Distributed tracing"""
 
     enable_distributed_tracing: bool = flag(
-        BOOL, False, "Enable distributed tracing with OpenTelemetry. Requires etcdpy-server[tracing]."
+        BOOL, False, "Enable distributed tracing with OpenTelemetry. Requires the tracing extra."
     )
     distributed_tracing_address: str = flag(
         STRING, "localhost:4317", "Address of the OpenTelemetry collector."

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.installation import EXTRAS, install_command
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
 from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 
@@ -43,7 +44,6 @@ _DEFAULT_FLAGS = {
 }
 # etcd warnings that almost every member logs.
 ROUTINE = (SINGLE_PORT, SIMPLE_TOKEN)
-NEEDS_TRACING = "--enable-distributed-tracing requires OpenTelemetry: pip install 'etcdpy-server[tracing]'"
 
 # The cipher suites of Go's TLS library, which `--cipher-suites` accepts.
 CIPHER_SUITES = frozenset(
@@ -185,6 +185,11 @@ def is_harmless(warning: str, config: Config) -> bool:
     flag = _DEFAULT_FLAGS.get(warning)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_peer_urls)
     return flag is not None and not config.is_set(flag) and all(url.is_local for url in urls)
+
+
+def missing_tracing_error() -> str:
+    """Return the error text for a member that lacks the packages of the `tracing` extra."""
+    return f"--enable-distributed-tracing requires OpenTelemetry: {install_command(*EXTRAS['tracing'])}"
 
 
 def _check_urls(config: Config) -> None:

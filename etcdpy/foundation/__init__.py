@@ -17,6 +17,7 @@
     standard_streams  replaces those that are closed when a program starts
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources
+    installation    the commands that install a missing package
     deprecated      Python names from earlier releases
     moved_modules   module paths from earlier releases
 

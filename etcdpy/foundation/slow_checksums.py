@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-SLOW_CHECKSUMS: Final = (
-    "google-crc32c runs without its C extension, so reading and writing data is very slow; "
-    "install its wheel, or build it with the crc32c library (docs/install.md in etcdpy's source)"
-)
+from etcdpy.foundation.installation import install_command
 
 
 def has_slow_checksums() -> bool:
@@ -15,3 +10,13 @@ def has_slow_checksums() -> bool:
     import google_crc32c  # most commands of `etcdpyctl` need no checksums
 
     return bool(google_crc32c.implementation != "c")
+
+
+def slow_checksums_warning() -> str:
+    """Return the warning, with its remedy."""
+    command = install_command("--force-reinstall", "--no-cache-dir", "google-crc32c")
+    return (
+        "google-crc32c runs without its C extension, so reading and writing data is very slow; "
+        f"install a C compiler and the crc32c library (docs/install.md in etcdpy's source), "
+        f"and run: {command}"
+    )

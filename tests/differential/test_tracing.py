@@ -218,5 +218,5 @@ def test_packages_are_needed_only_if_enabled(
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
     with Server(candidate, tmp_path):
         pass
-    with pytest.raises(MemberFailed, match=r"pip install 'etcdpy-server\[tracing\]'"):
+    with pytest.raises(MemberFailed, match=r"install .*opentelemetry-sdk"):
         Server(candidate, tmp_path, ["--enable-distributed-tracing"]).start()

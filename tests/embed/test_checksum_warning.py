@@ -10,7 +10,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
-from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS
+from etcdpy.foundation.slow_checksums import slow_checksums_warning
 
 
 @pytest.mark.parametrize(("implementation", "warnings"), [("c", 0), ("python", 1)])
@@ -23,4 +23,4 @@ def test_a_member_warns_about_slow_checksums(tmp_path, monkeypatch, implementati
         await server.stop()
 
     asyncio.run(start())
-    assert b"".join(lines).decode().count(SLOW_CHECKSUMS) == warnings
+    assert b"".join(lines).decode().count(slow_checksums_warning()) == warnings

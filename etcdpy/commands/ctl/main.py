@@ -18,7 +18,7 @@ from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Option
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
-from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
+from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -39,7 +39,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             # A closed socket or standard error must not end these halfway. `write` handles standard output.
             signal.signal(signal.SIGPIPE, signal.SIG_IGN)
         if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
-            sys.stderr.write(f"Warning: {SLOW_CHECKSUMS}\n")
+            sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
         invocation.run()
     except HelpRequested as request:
         hint = (

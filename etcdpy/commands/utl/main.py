@@ -19,7 +19,7 @@ from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
 from etcdpy.foundation.escaping import printable
-from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS, has_slow_checksums
+from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -53,7 +53,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         invocation = parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True)
         if invocation.command.name not in READ_NO_DATA and has_slow_checksums():
-            sys.stderr.write(f"Warning: {SLOW_CHECKSUMS}\n")
+            sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
         invocation.run()
     except HelpRequested as request:
         sys.stdout.write(usage_text(ROOT, request.command))

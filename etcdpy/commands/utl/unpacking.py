@@ -11,6 +11,7 @@ import os
 import shutil
 import stat
 import subprocess
+import sys
 import tarfile
 import tempfile
 import zipfile
@@ -29,6 +30,7 @@ from etcdpy.commands.utl.file_kind import (
     has_lmdb_magic,
     truncated,
 )
+from etcdpy.foundation.installation import install_command
 from etcdpy.storage import bolt
 
 if TYPE_CHECKING:
@@ -72,7 +74,7 @@ COMPRESSIONS: Final = (
         (b"\x28\xb5\x2f\xfd", b"\x50\x2a\x4d\x18"),  # pzstd begins with a skippable frame
         ("compression.zstd", "backports.zstd"),
         (f"--long={ZSTD_WINDOW_LOG_MAX}",),
-        "backports.zstd",
+        "backports.zstd" if sys.version_info < (3, 14) else "",
     ),
     Compression("lz4", (b"\x04\x22\x4d\x18",), ()),
 )
@@ -290,7 +292,7 @@ def _open_decompressed(compression: Compression, file: IO[bytes], name: str) -> 
         return
     program = shutil.which(compression.name)
     if program is None:
-        package = f" or the Python package {compression.package}" if compression.package else ""
+        package = f" or run `{install_command(compression.package)}`" if compression.package else ""
         raise CommandError(
             f"{name} is compressed with {compression.name}: install the program {compression.name}{package}, "
             f"or unpack the file first with `{compression.name} -d`"

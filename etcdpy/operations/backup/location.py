@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from etcdpy.foundation.installation import EXTRAS, install_command
 from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.errors import SettingError
 
@@ -58,7 +59,7 @@ def import_extra(module: str, purpose: str) -> Any:
         return importlib.import_module(module)
     except ImportError as error:
         raise SettingError(
-            f"{purpose} needs the package {module}: pip install 'etcdpy-server[backup]'"
+            f"{purpose} needs the package {module}: {install_command(*EXTRAS['backup'])}"
         ) from error
 
 

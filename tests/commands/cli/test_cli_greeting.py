@@ -102,16 +102,14 @@ def test_the_greeting_names_the_programs_of_an_environment_that_is_not_active(tm
     programs = tmp_path / ".venv/bin"
     programs.mkdir(parents=True)
     (programs / "etcdpyctl").touch()
-    (programs / "pip").touch()
     monkeypatch.setattr(sys, "executable", str(programs / "python"))
     monkeypatch.setattr(greeting, "is_compiled", lambda: False)
     monkeypatch.chdir(tmp_path)
     text = greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379")
     assert ".venv/bin/etcdpyctl put" in text
-    assert "`.venv/bin/pip install .`" in text
-
-    (programs / "pip").unlink()  # as in the image
-    assert "install .`" not in greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379")
+    advice = shlex.split(text.strip().splitlines()[-1])
+    assert str(programs / "python") in advice
+    assert os.path.isabs(advice[-1])  # neither the working directory nor a name on the package index
 
     (tmp_path / "deleted").mkdir()
     monkeypatch.chdir(tmp_path / "deleted")

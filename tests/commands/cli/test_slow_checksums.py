@@ -8,7 +8,7 @@ import pytest
 from etcdpy.commands import cli
 from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl import main as utl
-from etcdpy.foundation.slow_checksums import SLOW_CHECKSUMS
+from etcdpy.foundation.slow_checksums import slow_checksums_warning
 
 
 @pytest.mark.parametrize("implementation", ["c", "python"])
@@ -34,5 +34,5 @@ def test_commands_warn_about_slow_checksums(
     monkeypatch.setattr(google_crc32c, "implementation", implementation)
     main(line.split())
     output, errors = capfd.readouterr()
-    assert errors.count(SLOW_CHECKSUMS) == (uses_checksums and implementation == "python")
-    assert SLOW_CHECKSUMS not in output
+    assert errors.count(slow_checksums_warning()) == (uses_checksums and implementation == "python")
+    assert slow_checksums_warning() not in output

@@ -324,7 +324,7 @@ def test_only_a_directory_works_without_the_extra(tmp_path, monkeypatch):
         lambda: open_store("s3://bucket?endpoint=http://127.0.0.1"),
         lambda: Recipients(["age1"]),
     ):
-        with pytest.raises(SettingError, match=r"needs the package .*\[backup\]"):
+        with pytest.raises(SettingError, match=r"needs the package .* install .*obstore.*pyrage"):
             attempt()
 
 

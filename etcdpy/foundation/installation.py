@@ -1,0 +1,56 @@
+"""Builds the commands that install packages into the running environment, for use in messages.
+
+etcdpy is not on the public package index, where its names may belong to anyone. So a command names only
+our dependencies, or the directory of our source.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+# As in pyproject.toml. A checkout that is not installed has no metadata to read them from.
+EXTRAS: Final = {
+    "backup": ("obstore>=0.12.1", "pyrage>=1.4.0"),
+    "tracing": ("opentelemetry-exporter-otlp-proto-grpc>=1.46.1", "opentelemetry-sdk>=1.46.1"),
+}
+
+
+def install_command(*arguments: str) -> str:
+    """Return the equivalent of `pip install ARGUMENTS` for this environment, which need not be active."""
+    words = [*_installer(), *arguments]
+    if os.name == "nt":  # cmd.exe knows only double quotes
+        return " ".join(f'"{word}"' if set(word) & set(" >&") else word for word in words)
+    return shlex.join(words)
+
+
+def source_directory() -> str | None:
+    """Return the directory from which etcdpy was installed, or None if there is none or it is gone."""
+    # These are slow to import, and every command loads this module.
+    import json
+    from importlib.metadata import distributions
+    from urllib.parse import unquote
+
+    for distribution in distributions(name="etcdpy-server"):
+        url = json.loads(distribution.read_text("direct_url.json") or "{}").get("url", "")
+        directory = unquote(url.removeprefix("file://"))
+        if url.startswith("file://") and os.path.isfile(f"{directory}/etcdpy/embed.py"):
+            return directory
+    return None
+
+
+def _installer() -> list[str]:
+    environment = Path(sys.prefix)
+    if find_spec("pip"):
+        return [sys.executable, "-m", "pip", "install"]
+    if (environment / "pipx_metadata.json").exists():
+        return ["pipx", "runpip", environment.name, "install"]
+    with suppress(OSError):
+        if b"\nuv = " in (environment / "pyvenv.cfg").read_bytes():
+            return ["uv", "pip", "install", "--python", sys.executable]
+    return ["pip", "--python", sys.executable, "install"]
