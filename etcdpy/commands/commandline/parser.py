@@ -12,7 +12,8 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
-from etcdpy.commands.commandline.programs import find_program
+from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
+from etcdpy.commands.commandline.version import etcd_program_name
 from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
@@ -236,13 +237,19 @@ def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Inv
     path, rest = _find_command(root, list(argv), by_prefix=by_prefix)
     command = path[-1]
     inherited = [flag for group in path[:-1] for flag in group.flags]
-    flags = (*command.flags, *inherited, help_flag(command))
+    flags = [*command.flags, *inherited, help_flag(command)]
+    # Only the etcdctl of API v2 has `--version`, and a script can detect it so. Under etcd's names it fails.
+    version = None if etcd_program_name() else command.child("version")
+    if version is not None:
+        flags.append(Flag("version", False, version.short))
     try:
         arguments, options = parse_flags(flags, rest)
     except ValueError as error:
         raise UsageError(str(error), command) from None
     if options.is_set("help"):
         raise HelpRequested(command)
+    if version is not None and options.is_set("version"):
+        command = version
     if command.run is None:
         if arguments and (command is root or command.is_addition):
             raise _unknown_command(command, arguments[0])
@@ -301,7 +308,9 @@ def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[l
             path.append(child)
         elif path == [root] and word == "help":
             raise _result_of_help(root, argv[position:], by_prefix=by_prefix)
-        elif path[-1].commands and (path[-1].is_addition or (path == [root] and find_program([word]))):
+        elif path[-1].commands and (
+            path[-1].is_addition or (path == [root] and (find_program([word]) or _synonyms(root, word)))
+        ):
             # Fail before the flags are parsed: they belong to the command that the user meant.
             raise _unknown_command(path[-1], word)
         else:
@@ -389,13 +398,20 @@ def _unknown_command(group: Command, typed: str) -> UsageError:
 
 def _suggestions(group: Command, typed: str) -> str:
     """Return a "Did you mean this?" hint that lists similar command names, or an empty string."""
-    similar = [
+    similar = _synonyms(group, typed) or [
         command.name
         for command in group.commands
         if _edit_distance(typed.lower(), command.name.lower()) <= SUGGESTION_DISTANCE_MAX
         or command.name.lower().startswith(typed.lower())
     ]
     return "\n\nDid you mean this?\n" + "".join(f"\t{name}\n" for name in similar) if similar else ""
+
+
+def _synonyms(group: Command, typed: str) -> list[str]:
+    """Return the commands that mean the same as a program's first argument."""
+    if group.path not in OWN_COMMANDS:
+        return []
+    return [command for command, words in SYNONYMS.items() if typed.lower() in words]
 
 
 def _edit_distance(left: str, right: str) -> int:

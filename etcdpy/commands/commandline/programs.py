@@ -20,6 +20,24 @@ OWN_COMMANDS: Final = {
         *("export", "import", "link", "recover", "salvage", "verify"),
     ),
 }
+# Words that people try for a command, although they are not spelled like it.
+SYNONYMS: Final = {
+    "etcdpyctl rollback": ("undo", "revert", "rewind", "restore", "undelete"),
+    "etcdpyctl kube undelete": ("undelete",),
+    "etcdpyutl backup restore": ("restore",),
+    "etcdpyutl snapshot restore": ("restore",),
+    "etcdpyctl snapshot save": ("save",),
+    "etcdpyctl history": ("log", "logs", "changes", "diff", "blame"),
+    "etcdpyctl get": ("read", "cat", "show"),
+    "etcdpyctl put": ("set", "write", "create", "update"),
+    "etcdpyctl del": ("delete", "remove", "rm"),
+    "etcdpyctl ls": ("list", "keys", "tree"),
+    "etcdpyctl endpoint status": ("status", "info"),
+    "etcdpyctl endpoint health": ("health", "cluster-health", "ping"),
+    "etcdpyctl doctor": ("diagnose", "health", "repair", "fix"),
+    "etcdpyutl recover": ("repair", "fix"),
+    "etcdpyctl usage": ("size", "space", "df"),
+}
 
 
 def find_program(words: Sequence[str]) -> str:

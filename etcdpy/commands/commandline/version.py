@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import sys
-from pathlib import Path
 from typing import Final
 
 from etcdpy.proto.version import ETCD_VERSION, __version__
@@ -16,9 +16,14 @@ def version_text(name: str) -> str:
 
     When invoked as `etcdctl` or `etcdutl`, report etcd's version instead, because scripts check it.
     """
-    called = Path(sys.argv[0]).name
-    if called in ("etcdctl", "etcdutl"):
+    if called := etcd_program_name():
         first = f"{called} version: {ETCD_VERSION}"
     else:
         first = f"{name} version: {__version__}"
     return f"{first}\nAPI version: {API_VERSION}\n"
+
+
+def etcd_program_name() -> str:
+    """Return `etcdctl` or `etcdutl` if the program was invoked by that name, or else ""."""
+    called = os.path.basename(sys.argv[0])
+    return called if called in ("etcdctl", "etcdutl") else ""

@@ -1,10 +1,11 @@
 """A wrong subcommand of one of etcdpy's own groups fails, so that a scheduled job cannot pass for ever."""
 
 import signal
+import sys
 
 import pytest
 
-from etcdpy.commands.commandline.programs import OWN_COMMANDS
+from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS
 from etcdpy.commands.ctl import commands as ctl_commands
 from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl import commands as utl_commands
@@ -40,6 +41,10 @@ def run(capsys, monkeypatch):
         ("etcdpyutl --endpoints=127.0.0.1:1 backup now", "run `etcdpyctl backup now`"),
         ("etcdpyutl doctor --hash", "run `etcdpyctl doctor`"),
         ("etcdpyutl backup verfy file:///archive", "Did you mean this?\n\tverify\n"),
+        ("etcdpyctl undo /app/ --prefix", "Did you mean this?\n\tetcdpyctl rollback\n"),
+        ("etcdpyutl Revert", "\tetcdpyctl rollback\n"),
+        ("etcdpyctl restore file", "\tetcdpyutl snapshot restore\n"),
+        ("etcdpyctl set a b", "\tetcdpyctl put\n"),
         ("etcdpyctl backup save", "Run 'etcdpyctl backup --help' for usage."),
         ("etcdpyutl backup s3://me:hunter2@bucket?sig=hunter2", '"s3://***@bucket?sig=***"'),
     ],
@@ -73,3 +78,16 @@ def test_the_table_of_programs_has_each_command_that_etcd_lacks():
         assert all(one.is_addition for one in commands if one.commands)
         paths = {leaf.path for one in commands for leaf in one.commands or (one,)}
         assert paths == {f"{program} {command}" for command in OWN_COMMANDS[program]}
+
+
+@pytest.mark.parametrize("command", SYNONYMS)
+def test_each_suggested_command_exists(run, command):
+    assert f"Usage:\n  {command} " in run(f"{command} --help")[1]
+
+
+@pytest.mark.parametrize("program", MAINS)
+def test_the_version_is_also_a_flag(run, program, monkeypatch):
+    assert run(f"{program} --version") == run(f"{program} -w json --version") == run(f"{program} version")
+    assert "unknown flag: --version" in run(f"{program} snapshot --version")[2]
+    monkeypatch.setattr(sys, "argv", [program.replace("py", "")])
+    assert "unknown flag: --version" in run(f"{program} --version")[2]

@@ -336,7 +336,7 @@ LINES = [
     Step("completion"),
     Step("completion tcsh"),
     Step("completion bash zsh"),
-    Step("--version"),
+    Step("get --version"),
     Step("-h"),
     Step("snapshot", prose=True),
     Step("snapshot x", prose=True),
