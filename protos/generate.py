@@ -49,7 +49,8 @@ def use_private_pool(source: str) -> str:
         "from etcdpy.proto import pool as _pool\n",
     )
     replaced = imported.replace("_descriptor_pool.Default()", "_pool.POOL")
-    if replaced.count("_pool.POOL") != 1:
+    replaced = replaced.replace("_builder.BuildTopDescriptorsAndMessages", "_pool.define_names")
+    if replaced.count("_pool.POOL") != 1 or replaced.count("_pool.define_names") != 1:
         raise SystemExit("protoc's output has changed its form; look at use_private_pool")
     return replaced
 

@@ -31,6 +31,17 @@ backend.defragment(errors.append)
 backend.close()
 assert errors == [None, None], errors
 """
+IMPORT_BESIDE_ANOTHER_CLIENT = """
+from google.protobuf import descriptor_pb2, descriptor_pool
+
+other = descriptor_pb2.FileDescriptorProto(name="kv.proto", package="mvccpb")
+other.message_type.add(name="KeyValue")
+descriptor_pool.Default().AddSerializedFile(other.SerializeToString())
+
+from etcdpy.proto import kv_pb2, rpc_pb2
+
+assert type(rpc_pb2.RangeResponse().kvs.add()) is kv_pb2.KeyValue
+"""
 
 
 @pytest.mark.parametrize(("name", "version"), [("grpcio", "1.78.2"), ("lmdb", "1.8.1"), ("lmdb", "2.3.0")])
@@ -45,6 +56,12 @@ def test_protobuf_6_is_accepted():
     assert "6.33.0" in wanted.specifier
     for module in (ROOT / "etcdpy" / "proto").glob("*_pb2.py"):
         assert "ValidateProtobufRuntimeVersion" not in module.read_text(), module.name
+
+
+def test_our_messages_load_beside_those_of_python_etcd3():
+    environment = os.environ | {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
+    command = [sys.executable, "-c", IMPORT_BESIDE_ANOTHER_CLIENT]
+    subprocess.run(command, env=environment, check=True, timeout=60)
 
 
 def test_windows_needs_no_package_that_it_lacks():

@@ -18,7 +18,7 @@ DESCRIPTOR = _pool.POOL.AddSerializedFile(b'\n\x19\x65tcdpy/proto/backup.proto\x
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'etcdpy.proto.backup_pb2', _globals)
+_pool.define_names(DESCRIPTOR, 'etcdpy.proto.backup_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_MAKEBASEREQUEST']._serialized_start=37

@@ -19,7 +19,7 @@ DESCRIPTOR = _pool.POOL.AddSerializedFile(b'\n\x17\x65tcdpy/proto/lock.proto\x12
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'etcdpy.proto.lock_pb2', _globals)
+_pool.define_names(DESCRIPTOR, 'etcdpy.proto.lock_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_LOCKREQUEST']._serialized_start=61

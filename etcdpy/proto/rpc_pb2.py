@@ -20,7 +20,7 @@ DESCRIPTOR = _pool.POOL.AddSerializedFile(b'\n\x16\x65tcdpy/proto/rpc.proto\x12\
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'etcdpy.proto.rpc_pb2', _globals)
+_pool.define_names(DESCRIPTOR, 'etcdpy.proto.rpc_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ALARMTYPE']._serialized_start=9003

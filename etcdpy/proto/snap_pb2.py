@@ -18,7 +18,7 @@ DESCRIPTOR = _pool.POOL.AddSerializedFile(b'\n\x17\x65tcdpy/proto/snap.proto\x12
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'etcdpy.proto.snap_pb2', _globals)
+_pool.define_names(DESCRIPTOR, 'etcdpy.proto.snap_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SNAPSHOT']._serialized_start=35
