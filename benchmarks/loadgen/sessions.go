@@ -44,8 +44,9 @@ func holdSessions(s settings) {
 func probeWatches(s settings) {
 	s.connections = 3
 	clients := connectNow(s)
-	holder := concurrency.NewMutex(newSession(s, clients[0]), "/probe/lock")
-	waiter := concurrency.NewMutex(newSession(s, clients[1]), "/probe/lock")
+	name := fmt.Sprint("/probe/lock-", os.Getpid()) // an earlier run still holds its lock
+	holder := concurrency.NewMutex(newSession(s, clients[0]), name)
+	waiter := concurrency.NewMutex(newSession(s, clients[1]), name)
 	go handOver(holder, waiter)
 	go requestProgress(clients[2])
 	awaitEndOfInput()

@@ -29,6 +29,7 @@ Read `store` first.
     watch            the hub: delivering events and progress responses, and scheduling catch-up
     watcher          a watcher's states, and the table of their transitions
     watcher_index    finding the watchers of a key
+    watch_pauses     when a group of watchers gets its next batch
     watch_history    reading past events for lagging watchers
     record_import    loading and validating the records of a snapshot
     scrub            searching for damage by comparing the records with the index
