@@ -82,6 +82,7 @@ class _Examination:
         needs_login = True in shown or any(visit.contact.refusal in AUTH_ERRORS for visit in connected)
         login_failure = self._log_in(connected) if needs_login else None
         self._own = _of_main_cluster(connected)
+        self._token = next((visit.token for visit in self._own if visit.contact.status), self._token)
         self._cluster_id = next((s.header.cluster_id for one in self._own if (s := one.contact.status)), 0)
         problem = _list_members(self._own)
         listed = _best_list(self._own)
@@ -153,10 +154,18 @@ class _Examination:
         for visit in connected:
             visit.token = self._token
         threads.map_at_once(Visit.ask_status, connected)
+        threads.map_at_once(self._log_in_alone, connected)
         refusals = {visit.contact.refusal for visit in connected}
         if refusals <= {TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION}:
             return Failure(Cause.LOGIN_REFUSED, "the token is not valid")
         return Failure(Cause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
+
+    def _log_in_alone(self, visit: Visit) -> None:
+        """Get a token from an endpoint that refuses the first one, as the other side of a split does."""
+        if visit.contact.refusal in (TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION):
+            with suppress(EtcdError):  # the report has the refusal
+                visit.token = _fetch_token(replace(self._access.settings, endpoints=(visit.contact.url,)))
+                visit.ask_status()
 
     def _find(self, member: pb.Member) -> Visit | None:
         """Return a member's `Visit`, using a given endpoint if possible, else its best advertised URL."""

@@ -24,9 +24,10 @@ _WITHOUT_QUORUM: Final = (Cause.CLOSED_PORT, Cause.NO_RESPONSE)
 
 
 def check_endpoints(seen: Observations) -> Iterator[Finding]:
-    """Report a failed login, and failed endpoints that are not already reported as members."""
+    """Report a failed login, and failed or unexamined endpoints that are not already reported as members."""
     level = Severity.FAILING if all(contact.failure for contact in seen.endpoints) else Severity.WARNING
     of_members = [member.contact for member in seen.members]
+    has_status = any(contact.status for contact in seen.endpoints)  # otherwise `check_quorum` reports it
     for contact in seen.endpoints:
         if (failure := contact.failure) is not None and contact not in of_members:
             remedy = failure.remedy
@@ -36,6 +37,13 @@ def check_endpoints(seen: Observations) -> Iterator[Finding]:
                     f"({page_of('no-quorum')}): {RECOVER}"
                 )
             yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", remedy)
+        elif has_status and contact.status is None and contact not in of_members:
+            yield Finding(
+                Severity.WARNING,
+                "not-examined",
+                f"{contact.url} was not examined, and may belong to another cluster: {contact.refusal}.",
+                "Run doctor with only that endpoint, and with a login that it accepts.",
+            )
     if (failure := seen.login_failure) is not None:
         yield Finding(Severity.FAILING, failure.cause, f"No access: {failure.text}.", failure.remedy)
 
