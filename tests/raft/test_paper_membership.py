@@ -5,7 +5,7 @@ Each test name is a rule of the paper.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -21,7 +21,10 @@ from etcdpy.raft.messages import (
     MessageType,
     Role,
 )
-from tests.raft.network import Network, member_with
+from tests.raft.network import Network, log_of, member_with
+
+if TYPE_CHECKING:
+    from etcdpy.raft.raw_node import RawNode
 
 THREE = (1, 2, 3)
 ADD, REMOVE, UPDATE, LEARNER = (
@@ -80,6 +83,68 @@ def test_only_one_change_may_be_in_progress() -> None:
     types = [entry.type for entry in network.members[1].disk.entries[before:]]
     assert types == [EntryType.CONF_CHANGE, EntryType.NORMAL]
     assert network.members[1].disk.entries[-1].data == b""
+
+
+def save_without_applying(node: RawNode) -> None:
+    while node.has_ready():
+        node.advance(node.ready(), applied=node.applied)
+
+
+def accepts_change(node: RawNode) -> bool:
+    node.propose_conf_change(ConfChange(ADD, 9))
+    return node.entries(node.last_index, node.last_index)[0].type is EntryType.CONF_CHANGE
+
+
+@pytest.mark.parametrize("kind", [ADD, REMOVE, UPDATE, LEARNER])
+def test_a_committed_change_is_in_progress_until_it_is_applied(kind: ConfChangeType) -> None:
+    node = Network((1,), learners=(2,)).elect(1)
+    first = Entry(0, 0, EntryType.CONF_CHANGE, codec.encode_conf_change(ConfChange(kind, 2)))
+    node.step(Message(MessageType.PROP, from_=2, to=1, entries=[Entry(0, 0), first]))
+    index = node.last_index
+    save_without_applying(node)
+    node.applied_to(index - 1)
+    assert node.commit == index
+    assert not accepts_change(node)
+    assert not accepts_change(node), "a refusal does not end the first change"
+    node.applied_to(index)
+    assert accepts_change(node)
+
+
+def test_the_last_uncommitted_entry_of_an_earlier_leader_counts_as_a_change() -> None:
+    node = member_with(1, (1,), 1, 1, 1, commit=1).node
+    node.campaign()
+    save_without_applying(node)
+    node.applied_to(2)
+    assert not accepts_change(node)
+    node.applied_to(3)
+    assert accepts_change(node)
+
+
+@pytest.mark.parametrize("cause", ["timeout", "transfer", "leader gone"])
+@pytest.mark.parametrize("index", [1, 2, 3])
+def test_no_campaign_begins_while_a_committed_change_is_being_applied(cause: str, index: int) -> None:
+    node = member_with(1, THREE, term=1).node
+    entries = log_of(1, 1, 1)
+    entries[index - 1] = Entry(1, index, EntryType.CONF_CHANGE, codec.encode_conf_change(ConfChange(ADD, 4)))
+    node.step(Message(MessageType.APP, from_=2, to=1, term=1, entries=entries, commit=3))
+    save_without_applying(node)
+    if cause == "transfer":
+        node.step(Message(MessageType.TIMEOUT_NOW, from_=2, to=1, term=1))
+    for _ in range(30):
+        node.report_leader_gone(cause == "leader gone")
+        node.tick()
+    assert (node.role, node.ready().messages) == (Role.FOLLOWER, [])
+
+
+@pytest.mark.parametrize("index", [1, 2, 3])
+def test_the_commit_of_a_change_is_synced_wherever_it_is_in_the_batch(index: int) -> None:
+    node = member_with(1, THREE, term=1).node
+    entries = log_of(1, 1, 1)
+    entries[index - 1] = Entry(1, index, EntryType.CONF_CHANGE, codec.encode_conf_change(ConfChange(ADD, 4)))
+    node.step(Message(MessageType.APP, from_=2, to=1, term=1, entries=entries))
+    save_without_applying(node)
+    node.step(Message(MessageType.HEARTBEAT, from_=2, to=1, term=1, commit=3))
+    assert node.ready().must_sync
 
 
 def test_the_second_of_two_changes_in_one_proposal_is_refused() -> None:
