@@ -1,4 +1,4 @@
-"""What all recipes share: closing the client, `is_lost` and `wait_lost`, and calls that fail."""
+"""What all recipes share: closing the client, deleted keys, `is_lost` and `wait_lost`, and failing calls."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from etcdpy.client import Closed, DeadlineExceeded, Unavailable, prefix, rpcs
+from etcdpy.client import Closed, DeadlineExceeded, NotHeld, Unavailable, op, prefix, rpcs
 from etcdpy.client.recipes import waiting_line
 from tests.support.waiting import eventually, wait_until
 
@@ -117,6 +117,74 @@ def test_owners_report_a_loss(shared_server, other, connect_running, clock, kind
         assert (waiting.result(WAIT_S), entry.is_lost) == (True, True)
         leave()
         assert (entry.is_lost, entry.wait_lost()) == (True, True)
+
+
+def delete_leased(client, key, *, is_written_again):
+    """Delete a key and keep its lease. A key that is written again has lost its place all the same."""
+    old = client.get(key).kv
+    client.delete(key)
+    if is_written_again:
+        client.put(key, old.value, lease=old.lease)
+
+
+@pytest.mark.parametrize("is_written_again", [False, True])
+@pytest.mark.parametrize("kind", KINDS)
+def test_waiter_whose_key_was_deleted_does_not_get_its_turn(shared_server, other, kind, is_written_again):
+    other.queue("q").put("a")
+    _, leave = enter(other, kind)
+    held = leased_keys(other)
+    with ThreadPoolExecutor(1) as threads, shared_server.client(timeout=WAIT_S) as client:
+        waiter = threads.submit(enter, client, kind)
+        eventually(lambda: leased_keys(other) - held)
+        (key,) = leased_keys(other) - held
+        delete_leased(other, key, is_written_again=is_written_again)
+        leave()
+        with pytest.raises(NotHeld, match="was deleted while it was in the queue"):
+            waiter.result(WAIT_S)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_key_that_is_deleted_before_any_wait_gives_no_turn(other, monkeypatch, kind):
+    other.queue("q").put("a")
+    create_key = waiting_line.LineEntry._create_key
+
+    async def create_and_lose(entry, claim, *arguments):
+        await create_key(entry, claim, *arguments)
+        other.delete(claim.key)
+
+    monkeypatch.setattr(waiting_line.LineEntry, "_create_key", create_and_lose)
+    with pytest.raises(NotHeld, match="was deleted"):
+        enter(other, kind)
+
+
+def test_waiter_whose_key_was_not_written_does_not_wait(other, monkeypatch):
+    waiter = other.semaphore("semaphore", 1, ttl=TTL_S)
+    monkeypatch.setattr(waiter, "_new_entry_name", lambda: b"name")
+    monkeypatch.setattr(waiter, "_read", lambda *_: pytest.fail("it looks for its place without a revision"))
+    other.put("semaphore.semaphore/left/name", "")
+    with pytest.raises(NotHeld, match="was deleted"):
+        waiter.acquire(0)
+
+
+@pytest.mark.parametrize("is_written_again", [False, True])
+@pytest.mark.parametrize("kind", KINDS)
+def test_owner_whose_key_was_deleted_writes_nothing(other, kind, is_written_again):
+    other.queue("q").put("a")
+    entry, leave = enter(other, kind, lease=other.lease(TTL_S))
+    (key,) = leased_keys(other)
+    assert other.txn(entry.condition, op.put("fenced", "")).succeeded
+    delete_leased(other, key, is_written_again=is_written_again)
+    assert not other.txn(entry.condition, op.put("fenced", "")).succeeded
+    if kind == "queue":
+        with pytest.raises(NotHeld):
+            entry.done()
+        return
+    if kind == "election":
+        with pytest.raises(NotHeld):
+            entry.proclaim("value")
+        assert (entry.is_held, entry.is_lost) == (False, True)
+    leave()
+    assert (key in leased_keys(other)) == is_written_again
 
 
 @pytest.mark.parametrize("rpc", [rpcs.LEASE_GRANT, rpcs.LEASE_REVOKE], ids=["grant", "revoke"])
