@@ -13,14 +13,10 @@ import pytest
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.recover.member_log import read_committed
 from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.raft import codec
-from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, lock_data_directory
-from etcdpy.storage import wal
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl
 from tests.commands.utl.outages import Outage, digest_of_files, recover, stored_keys
@@ -299,20 +295,3 @@ def test_packed_snapshot_alone_is_restored(utl):
     (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
     fields = recover(utl, "file", "--initial-cluster=one=http://127.0.0.1:1").fields
     assert (fields["name"], fields["new_revision"]) == ("one", BILLION + 301)
-
-
-def test_replaced_entries_do_not_count_as_committed(tmp_path):
-    def write(term, indexes, commit):
-        entries = [(one, codec.encode_entry(Entry(term, one, EntryType.NORMAL, b""))) for one in indexes]
-        log.append(entries, codec.encode_hard_state(HardState(term, 0, commit)), sync=True)
-
-    layout = resolve_layout(str(tmp_path), str(tmp_path / "wal"))
-    log = wal.Log.create(layout.wal_dir, b"")
-    write(2, range(1, 7), 1)
-    write(3, range(2, 5), 2)
-    log.append_snapshot_record(wal.SnapshotRecord(8, 4, b""))
-    write(4, range(9, 11), 8)
-    log.append_snapshot_record(wal.SnapshotRecord(10, 4, b""))
-    log.close()
-    terms = {index: one.term for index, one in read_committed(layout, set(range(1, 11))).items()}
-    assert terms == {1: 2, 2: 3, 8: 4, 9: 4, 10: 4}

@@ -1,0 +1,227 @@
+"""The facts that `etcdpyutl recover` reads from small sources and passes to its decision. No cluster runs."""
+
+import os
+import shutil
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+
+from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.recover import command
+from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.commands.utl.recover.member_log import fingerprints, read_committed
+from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.backup.format import Anchor, Mark
+from etcdpy.operations.backup.store import open_store
+from etcdpy.proto import raft_pb2
+from etcdpy.raft import codec
+from etcdpy.raft.messages import Entry, EntryType, HardState
+from etcdpy.server.core.stored_id import encode_id
+from etcdpy.storage import wal
+from tests.commands.utl import salvaging
+from tests.commands.utl.outages import recover
+from tests.commands.utl.salvaging import DATABASE, append, copy, delete, put, replace_in, segment
+from tests.operations.backup.archives import SECOND, TIMELINE_ID, History
+from tests.support.backups import sample_snapshot
+
+HISTORY_ID = 0x77
+
+
+def shrink_log(data):
+    os.truncate(segment(data), 1 << 16)  # reading the preallocated end takes most of a test's time
+
+
+def extend_log(data, entries):
+    append(data, entries)
+    shrink_log(data)
+
+
+@pytest.fixture(scope="module")
+def stopped(tmp_path_factory):
+    """A member at revision 3, and a copy from before its first write."""
+    directory = tmp_path_factory.mktemp("stopped")
+    data = directory / "data"
+    salvaging.serve(data)
+    shrink_log(data)
+    unused = copy(data, directory / "unused")
+    salvaging.apply(data, [put(b"a", b"first value"), put(b"b", b"second value")])
+    shrink_log(data)
+    (data / "member/wal/history").write_bytes(encode_id(HISTORY_ID))
+    member = read_member(resolve_layout(str(data), ""))
+    return SimpleNamespace(data=data, unused=unused, identity=member.identity, last=member.entries[-1])
+
+
+@pytest.fixture
+def data(stopped, utl):
+    return copy(stopped.data, utl.directory / "data")
+
+
+@pytest.fixture
+def snapshot(utl):
+    (utl.directory / "snapshot").write_bytes(sample_snapshot())
+    return "snapshot"
+
+
+@pytest.fixture
+def restored(utl, snapshot):
+    utl.run_ok("snapshot", "restore", snapshot, "--data-dir=restored")
+    shrink_log(utl.directory / "restored")
+    return utl.directory / "restored"
+
+
+@pytest.fixture
+def archive(utl):
+    """A base at index 5, and a segment up to index 9 and revision 7."""
+    path = utl.directory / "archive"
+    history = History(open_store(path.as_uri()))
+    history.entries = lambda first, last: [
+        Entry(2, n, data=put(b"%d" % n, b"")) for n in range(first, last + 1)
+    ]
+    history.base(5)
+    history.segment(6, 9, [Mark(index=9, revision=7, time_ns=9 * SECOND)])
+    return SimpleNamespace(path=path, url=path.as_uri(), history=history)
+
+
+def decided_facts(utl, *words):
+    """Return the first source's facts in the last decision of a run."""
+    with patch.object(command, "decide", wraps=command.decide) as decide:
+        done = utl.run("recover", *words)
+    assert decide.called, done.errors
+    return decide.call_args.args[0][0]
+
+
+def facts_of(utl, *words):
+    return decided_facts(utl, *words, "--dry-run")
+
+
+def test_facts_of_an_intact_directory(stopped, utl, data):
+    extend_log(data, [put(b"c", b""), b"", delete(b"missing")])
+    facts = facts_of(utl, "data")
+    assert list(facts.entries) == list(range(1, stopped.last.Index + 4))
+    assert facts == Facts(
+        "data",
+        Kind.DIRECTORY,
+        revision=3,
+        pending_writes=2,
+        cluster_id=stopped.identity.cluster_id,
+        history_id=HISTORY_ID,
+        member_id=stopped.identity.member_id,
+        members=frozenset({stopped.identity.member_id}),
+        entries=facts.entries,
+        committed=stopped.last.Index,
+        is_verified=True,
+    )
+    assert decided_facts(utl, "data", "--data-dir=new") == replace(facts, revision=4, pending_writes=0)
+    (data / "member/snap/disagreement").write_text("{}")
+    assert facts_of(utl, "data") == replace(facts, has_disagreement=True)
+
+
+def test_a_history_id_or_a_write_or_a_revision_shows_that_a_member_was_used(stopped, utl, restored):
+    data = copy(stopped.unused, utl.directory / "data")
+    history = data / "member/wal/history"
+    history.write_bytes(encode_id(HISTORY_ID))
+    assert not facts_of(utl, data).is_unused
+    history.write_bytes(encode_id(HISTORY_ID, required_index=99))  # its snapshot was never installed
+    assert facts_of(utl, data).is_unused
+    extend_log(data, [put(b"a", b"")])
+    assert not facts_of(utl, data).is_unused
+    facts = facts_of(utl, restored)
+    assert (facts.is_unused, facts.entries[1].term) == (False, 1)
+
+
+@pytest.mark.parametrize("parts", ["record", "database", "log", "log database"])
+def test_the_end_is_unknown_only_if_neither_log_nor_database_shows_it(utl, data, parts):
+    if "record" in parts:
+        replace_in(data / DATABASE, b"first value", b"FIRST VALUE")
+    if "log" in parts:
+        replace_in(segment(data), b"first value", b"FIRST VALUE")
+    if "database" in parts:
+        (data / DATABASE).unlink()
+    facts = facts_of(utl, data)
+    assert facts.damage
+    assert (facts.is_end_unknown, facts.has_disagreement) == (parts == "log database", False)
+    assert facts.revision == (None if "database" in parts else 3)
+
+
+def test_a_database_that_is_ahead_of_its_log_adds_its_last_entry(stopped, utl, data):
+    shutil.copy(segment(stopped.unused), segment(data))
+    facts = facts_of(utl, data)
+    assert (facts.committed, facts.last_term) == (stopped.last.Index, stopped.last.Term)
+
+
+def test_a_log_that_is_ahead_of_its_database_gives_the_commit_index(stopped, utl, data):
+    extend_log(data, [b""])
+    shutil.copy(stopped.unused / DATABASE, data / DATABASE)
+    facts = facts_of(utl, data)
+    commit = read_member(resolve_layout(str(data), "")).hard_state.commit
+    assert (facts.committed, facts.revision, facts.pending_writes) == (commit, 1, 2)
+
+
+def test_an_entry_that_cannot_be_decoded_counts_as_a_write_of_its_term():
+    entry = raft_pb2.Entry(Term=3, Index=8, Type=EntryType.CONF_CHANGE, Data=b"\xff")
+    assert fingerprints([entry]) == {8: Fingerprint(3, is_write=True)}
+
+
+def test_facts_of_a_snapshot(utl, snapshot):
+    assert facts_of(utl, snapshot) == Facts(snapshot, Kind.SNAPSHOT, 301, is_verified=True)
+    assert not facts_of(utl, snapshot, "--skip-hash-check").is_verified
+
+
+def test_facts_of_an_archive(utl, archive):
+    entries = {entry.index: Fingerprint.of(entry) for entry in archive.history.entries(6, 9)}
+    assert facts_of(utl, archive.url) == Facts(
+        archive.url,
+        Kind.ARCHIVE,
+        revision=7,
+        cluster_id=archive.history.timeline.cluster_id,
+        timeline=TIMELINE_ID,
+        entries={5: Fingerprint(2), **entries},
+        committed=9,
+    )
+
+
+def test_the_header_of_a_damaged_segment_names_its_last_entry(utl, archive):
+    (file,) = archive.path.glob("*/log/[0-9]*")
+    file.write_bytes(file.read_bytes()[:-6] + b"damage")
+    anchor = Anchor.of(*archive.history.entries(9, 9))
+    assert facts_of(utl, archive.url).entries[9] == Fingerprint(2, anchor=anchor.digest)
+    file.write_bytes(b"damage")
+    facts = facts_of(utl, archive.url)
+    assert facts.is_end_unknown
+    assert file.name in facts.damage
+
+
+def test_damage_that_the_restore_finds_is_decided_on_again(utl, archive, snapshot):
+    archive.history.segment(10, 400)
+    for file in archive.path.glob("*/base/[0-9]*"):
+        if file.suffix != ".json":
+            file.write_bytes(bytes(file.stat().st_size))
+    assert not facts_of(utl, archive.url, snapshot).damage
+    assert recover(utl, archive.url, snapshot).fields["code"] == "damaged"
+
+
+def test_an_unknown_revision_needs_a_bump_unless_its_history_is_the_chosen_one(utl, data, restored):
+    (restored / DATABASE).unlink()
+    words = ("data", "restored", "--choose=data")
+    assert "Pass a --bump-revision" in utl.run("recover", *words, "--data-dir=new").errors
+    (restored / "member/wal/history").write_bytes(encode_id(HISTORY_ID))
+    assert "--choose names it" in recover(utl, *words).fields["reason"]
+
+
+def test_replaced_entries_do_not_count_as_committed(tmp_path):
+    def write(term, indexes, commit):
+        entries = [(one, codec.encode_entry(Entry(term, one, EntryType.NORMAL, b""))) for one in indexes]
+        log.append(entries, codec.encode_hard_state(HardState(term, 0, commit)), sync=True)
+
+    layout = resolve_layout(str(tmp_path), str(tmp_path / "wal"))
+    log = wal.Log.create(layout.wal_dir, b"")
+    write(2, range(1, 7), 1)
+    write(3, range(2, 5), 2)
+    log.append_snapshot_record(wal.SnapshotRecord(8, 4, b""))
+    write(4, range(9, 11), 8)
+    log.append_snapshot_record(wal.SnapshotRecord(10, 4, b""))
+    log.close()
+    terms = {index: one.term for index, one in read_committed(layout, set(range(1, 11))).items()}
+    assert terms == {1: 2, 2: 3, 8: 4, 9: 4, 10: 4}
