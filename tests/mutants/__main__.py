@@ -1,6 +1,6 @@
 """Mutation testing: change one rule at a time, and fail if no test of its package notices the change.
 
-    python -m tests.mutants --seed 2 --count 200            # one sample of all areas but the recipes
+    python -m tests.mutants --seed 2 --count 200            # one sample of the areas without real servers
     python -m tests.mutants repair agreement                # all mutants of these areas
     python -m tests.mutants wal --only 1a2b3c4d segment.py log.py:Log.append
     python -m tests.mutants mvcc --budget 0                 # only find the mutants that no test reaches
@@ -23,7 +23,7 @@ import pytest
 
 from tests.mutants.areas import AREAS, DEFAULT_AREAS, ROOT, Area
 from tests.mutants.functions import functions_of
-from tests.mutants.operators import Mutant, digest, mutants_of
+from tests.mutants.operators import Mutant, argument_mutants_of, digest, mutants_of
 from tests.mutants.runner import Runner
 from tests.mutants.survivors import LIST, read_survivors
 
@@ -80,7 +80,8 @@ def positive(text: str) -> int:
 
 
 def all_mutants(area: Area) -> list[Mutant]:
-    return [one for path in area.paths() for function in functions_of(path) for one in mutants_of(function)]
+    mutate = argument_mutants_of if area.mutates_arguments else mutants_of
+    return [mutant for path in area.paths() for function in functions_of(path) for mutant in mutate(function)]
 
 
 def names_of(mutant: Mutant) -> set[str]:

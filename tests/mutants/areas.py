@@ -13,6 +13,8 @@ class Area(NamedTuple):
     """Paths below `tests`."""
     has_servers: bool = False
     """Whether the tests wait for real servers, so that one may fail by chance."""
+    mutates_arguments: bool = False
+    """Whether the arguments for `DECISIONS` are mutated, instead of statements and operators."""
 
     def paths(self) -> list[Path]:
         return [path for pattern in self.modules for path in sorted((ROOT / "etcdpy").glob(pattern))]
@@ -25,6 +27,15 @@ def each(template: str, names: str) -> list[str]:
 REPAIR, AGREEMENT = "file_decisions source_decisions hand_over", "copy_decision votes"
 RECIPES = "election lock* queue_* semaphore transaction unique_entry waiting_line work_queue"
 RECIPE_TESTS = "client_recipes client_ownership queue_retries semaphore waiting_line work_queue"
+REPAIR_TASKS = "damage_guard failed_transfers obstacles repair repair_log scrubber stalls stand_in"
+# The modules that define the pure decisions, and the records of facts that those read.
+DECISIONS = [
+    *each("server/repair/{}.py", REPAIR),
+    *each("server/agreement/{}.py", AGREEMENT),
+    *each("commands/utl/recover/{}.py", "decision facts"),
+    "server/base/comparison_messages.py",
+    "operations/backup/decision.py",
+]
 AREAS = {
     "raft": Area(["raft/*.py"], ["raft"]),
     "wal": Area(["storage/wal/*.py"], ["storage/wal"]),
@@ -39,6 +50,34 @@ AREAS = {
     "backup": Area(
         each("operations/backup/{}.py", "decision log_map"),
         each("operations/backup/test_{}.py", "decision overlaps random_archives"),
+    ),
+    "loop": Area(
+        ["server/loop/*.py"],
+        [*each("server/{}", "loop core requests snapshots"), "server/repair/test_repair_cluster.py"],
+    ),
+    "disk": Area(["server/disk/*.py"], ["server/disk", "server/loop"]),
+    "repair-tasks": Area(
+        each("server/repair/{}.py", REPAIR_TASKS), ["server/repair", "server/loop/test_stalled_flush.py"]
+    ),
+    "recover": Area(
+        ["commands/utl/recover/*.py"],
+        each("commands/utl/test_utl_{}.py", "recover recover_decision recover_sources"),
+        has_servers=True,
+    ),
+    "arguments": Area(
+        [
+            "server/repair/*.py",
+            *each("server/agreement/{}.py", "copies copy_decision standing"),
+            "commands/utl/recover/*.py",
+            *each("operations/backup/{}.py", "catalog log retention"),
+        ],
+        [
+            *each("server/repair/test_{}.py", f"{REPAIR} repair_arguments"),
+            *each("server/agreement/test_{}.py", "copy_decision agreement_arguments"),
+            "commands/utl/test_utl_recover_sources.py",
+            *each("operations/backup/test_{}.py", "catalog overlaps"),
+        ],
+        mutates_arguments=True,
     ),
     "recipes": Area(
         each("client/recipes/{}.py", RECIPES),

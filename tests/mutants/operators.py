@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from types import CodeType
 from typing import NamedTuple
 
+from tests.mutants.arguments import wrong_arguments
 from tests.mutants.functions import Definition, Function, changed
 from tests.mutants.probes import Probe
 
@@ -46,13 +47,11 @@ class Mutant(NamedTuple):
 
 
 def mutants_of(function: Function) -> Iterator[Mutant]:
-    parents = dict(pair for top in function.node.body for pair in descendants(top, function.node))
+    parents = parents_in(function)
     seen: Counter[tuple[str, ...]] = Counter()
     for node in parents:
         for new, event in replacements(node, parents):
-            statement = node
-            while not isinstance(statement, ast.stmt):
-                statement = parents[statement]
+            statement = statement_of(node, parents)
             texts = first_line(node), first_line(new), first_line(statement)
             seen[texts] += 1
             id = digest(function.path.parts[-2:], function.name, texts, seen[texts])[:8]
@@ -61,6 +60,27 @@ def mutants_of(function: Function) -> Iterator[Mutant]:
                 change += f" in {first_line(parents[node])[:SHOWN_CHARACTERS_MAX]}"
             probe = Probe(statement if event == "runs" else node, event)
             yield Mutant(id, function, node, new, probe, change.strip())
+
+
+def argument_mutants_of(function: Function) -> Iterator[Mutant]:
+    parents = parents_in(function)
+    seen: Counter[str] = Counter()
+    for call in (node for node in parents if isinstance(node, ast.Call)):
+        probe = Probe(statement_of(call, parents), "runs")
+        for name, value, new in wrong_arguments(function.path, call):
+            texts = " -> ".join(first_line(node)[:SHOWN_CHARACTERS_MAX] for node in (value, new))
+            change = f"{first_line(call.func)}({name}={texts})"
+            seen[change] += 1
+            id = digest(function.path.parts[-2:], function.name, change, seen[change])[:8]
+            yield Mutant(id, function, value, new, probe, change)
+
+
+def parents_in(function: Function) -> Parents:
+    return dict(pair for top in function.node.body for pair in descendants(top, function.node))
+
+
+def statement_of(node: ast.AST, parents: Parents) -> ast.stmt:
+    return node if isinstance(node, ast.stmt) else statement_of(parents[node], parents)
 
 
 def digest(*values: object) -> str:

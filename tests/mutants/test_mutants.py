@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.areas import AREAS, ROOT
+from tests.mutants.areas import AREAS, DECISIONS, ROOT
 from tests.mutants.functions import functions_of
-from tests.mutants.operators import mutants_of
+from tests.mutants.operators import argument_mutants_of, mutants_of
 from tests.mutants.survivors import read_survivors
 
 EXAMPLE = """
@@ -18,6 +18,15 @@ def example(items, low):
         return kept
     kept = sorted(kept)
     return items and low < kept < items
+"""
+CALLER = """
+from etcdpy.server.repair import file_decisions
+from etcdpy.server.repair.file_decisions import ReceivedFile
+
+def caller(head, node, file):
+    ReceivedFile(term=head.term, term_in_log=node.term_at(head.index))
+    file_decisions.decide_old_file(node.free, is_full=True)
+    return replace(file, waited_s=node.now)
 """
 # Tests that detect each mutant of one function in a different way, or not at all.
 TESTS = """
@@ -40,10 +49,12 @@ def test_each_listed_survivor_exists() -> None:
     paths = [path for area in AREAS.values() for path in area.paths() if path.name in files]
     functions = [one for path in paths for one in functions_of(path) if (path.name, one.name) in places]
     existing = {str(mutant) for function in functions for mutant in mutants_of(function)}
+    existing |= {str(mutant) for function in functions for mutant in argument_mutants_of(function)}
     assert [line for line in listed if line not in existing] == [], "remove these lines of survivors.txt"
 
 
 def test_the_files_of_each_area_exist() -> None:
+    assert all((ROOT / "etcdpy" / file).exists() for file in DECISIONS)
     for area in AREAS.values():
         assert all(any((ROOT / "etcdpy").glob(pattern)) for pattern in area.modules), area
         assert all((ROOT / "tests" / path).exists() for path in area.tests), area
@@ -64,6 +75,20 @@ def test_single_statements_and_parts_of_conditions_are_removed(tmp_path: Path) -
         "low < kept < items -> low < kept <= items",
         "low < kept < items -> kept < items",
         "low < kept < items -> low < kept",
+    ]
+
+
+def test_the_arguments_of_decisions_are_confused_and_left_out(tmp_path: Path) -> None:
+    (tmp_path / "caller.py").write_text(CALLER)
+    (function,) = functions_of(tmp_path / "caller.py")
+    assert [mutant.change for mutant in argument_mutants_of(function)] == [
+        "ReceivedFile(term=head.term -> node.term_at(head.index))",
+        "ReceivedFile(term=head.term -> 0)",
+        "ReceivedFile(term_in_log=node.term_at(head.index) -> head.term)",
+        "ReceivedFile(term_in_log=node.term_at(head.index) -> 0)",
+        "file_decisions.decide_old_file(available_bytes=node.free -> 0)",
+        "file_decisions.decide_old_file(is_full=True -> False)",
+        "replace(waited_s=node.now -> 0.0)",
     ]
 
 
