@@ -75,7 +75,7 @@ AREAS = {
             *each("server/repair/test_{}.py", f"{REPAIR} repair_arguments"),
             *each("server/agreement/test_{}.py", "copy_decision agreement_arguments"),
             "commands/utl/test_utl_recover_sources.py",
-            *each("operations/backup/test_{}.py", "catalog overlaps"),
+            *each("operations/backup/test_{}.py", "catalog decision_arguments overlaps"),
         ],
         mutates_arguments=True,
     ),

@@ -1,7 +1,8 @@
 """The mutants of a function. Each removes one statement or condition, or changes one operator or number.
 
 Assertions, f-strings and defaults of arguments stay. So does the first assignment to a variable or, in
-`__init__`, to an attribute: any test would notice that the name is missing.
+`__init__`, to an attribute: any test would notice that the name is missing. `arguments` has the operator
+for the arguments of decisions.
 """
 
 import ast

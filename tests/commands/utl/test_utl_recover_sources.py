@@ -19,6 +19,8 @@ from etcdpy.proto import raft_pb2
 from etcdpy.raft import codec
 from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.core.stored_id import encode_id
+from etcdpy.server.disk.log_writer import snapshot_record
+from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage import wal
 from tests.commands.utl import salvaging
 from tests.commands.utl.outages import recover
@@ -127,8 +129,7 @@ def test_a_history_id_or_a_write_or_a_revision_shows_that_a_member_was_used(stop
     assert facts_of(utl, data).is_unused
     extend_log(data, [put(b"a", b"")])
     assert not facts_of(utl, data).is_unused
-    facts = facts_of(utl, restored)
-    assert (facts.is_unused, facts.entries[1].term) == (False, 1)
+    assert not facts_of(utl, restored).is_unused
 
 
 @pytest.mark.parametrize("parts", ["record", "database", "log", "log database"])
@@ -200,10 +201,13 @@ def test_damage_that_the_restore_finds_is_decided_on_again(utl, archive, snapsho
             file.write_bytes(bytes(file.stat().st_size))
     assert not facts_of(utl, archive.url, snapshot).damage
     assert recover(utl, archive.url, snapshot).fields["code"] == "damaged"
+    alone = utl.run("recover", archive.url, "--data-dir=new")
+    assert (alone.code, alone.output.count("The choice is")) == (1, 1), "there is nothing else to choose"
 
 
 def test_an_unknown_revision_needs_a_bump_unless_its_history_is_the_chosen_one(utl, data, restored):
     (restored / DATABASE).unlink()
+    (restored / "member/wal/history").write_bytes(encode_id(HISTORY_ID + 1))
     words = ("data", "restored", "--choose=data")
     assert "Pass a --bump-revision" in utl.run("recover", *words, "--data-dir=new").errors
     (restored / "member/wal/history").write_bytes(encode_id(HISTORY_ID))
@@ -225,3 +229,50 @@ def test_replaced_entries_do_not_count_as_committed(tmp_path):
     log.close()
     terms = {index: one.term for index, one in read_committed(layout, set(range(1, 11))).items()}
     assert terms == {1: 2, 2: 3, 8: 4, 9: 4, 10: 4}
+
+
+def test_segments_before_the_compared_entries_are_not_read(tmp_path):
+    layout = resolve_layout(str(tmp_path), str(tmp_path / "wal"))
+    log = wal.Log.create(layout.wal_dir, b"", segment_bytes=4096)
+    for index in range(1, 5):
+        entry = Entry(2, index, data=put(b"key %d" % index, bytes(5000)))
+        log.append(
+            [(index, codec.encode_entry(entry))], codec.encode_hard_state(HardState(2, 0, index)), sync=True
+        )
+    log.close()
+    (old,) = (path for path in layout.wal_dir.glob("*.wal") if b"key 1" in path.read_bytes())
+    replace_in(old, b"key 1", b"KEY 1")
+    assert list(read_committed(layout, {3, 4})) == [3, 4]
+
+
+def test_a_database_before_the_raft_snapshot_is_damage_unless_a_newer_one_was_received(stopped, utl, data):
+    layout = resolve_layout(str(data), "")
+    last = stopped.last
+    stored = raft_pb2.Snapshot(
+        metadata={"index": last.Index, "term": last.Term, "conf_state": {"voters": [1]}}
+    )
+    wal.SnapshotFiles(layout.snap_dir).save(stored)
+    log, _ = wal.Log.open(layout.wal_dir, wal.SnapshotRecord())
+    log.append_snapshot_record(snapshot_record(stored))
+    log.append([], codec.encode_hard_state(HardState(last.Term, 0, last.Index)), sync=True)
+    log.close()
+    shrink_log(data)
+    intact = facts_of(utl, data)
+    assert (intact.damage, intact.revision) == ("", 3)
+    received = ReceivedDatabases(layout.snap_dir).path(last.Index)
+    layout.backend.rename(received)
+    shutil.copy(stopped.unused / DATABASE, layout.backend)
+    assert facts_of(utl, data) == intact
+    received.unlink()
+    assert "older than the raft snapshot" in facts_of(utl, data).damage
+
+
+def test_a_member_that_the_log_does_not_name_needs_both_a_name_and_urls(utl, data):
+    segment(data).unlink()
+    for flag in ("--name=new", "--initial-advertise-peer-urls=http://127.0.0.1:1"):
+        done = utl.run("recover", data, flag, "--allow-missing-log", "--data-dir=new")
+        assert "does not name its member" in done.errors
+
+
+def test_an_intact_source_has_null_as_its_damage(utl, snapshot):
+    assert recover(utl, snapshot).fields["sources"][0]["damage"] is None

@@ -216,3 +216,12 @@ def test_a_database_is_wanted_only_from_a_healthy_source_and_while_no_entries_ar
     assert list(filter(scene.task.wants_database_of, REPORTS)) == [LEADER]
     scene.member.state.damage.is_pulling = False
     assert not scene.task.wants_database_of(LEADER)
+
+
+def test_a_full_volume_is_logged_once_and_tried_again_when_over_a_tenth_of_the_file_is_freed(scene, tmp_path):
+    scene.task.not_stored(OSError(errno.ENOSPC, "full"))
+    for freed_bytes, is_pulling in ((0, False), (90, False), (91, True)):
+        scene.platform.volume_of(tmp_path / "snap").available_bytes = 500 + freed_bytes
+        scene.tick()
+        assert scene.task.is_pulling == is_pulling
+        scene.member.log.error.assert_called_once()

@@ -1,12 +1,13 @@
 """When the scrubber runs, and what it reports."""
 
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.lookups import fetch_small_buckets
 from tests.server.three_members import ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
@@ -56,3 +57,27 @@ def test_no_checksum_is_added_beside_a_staged_entry() -> None:
         cluster.run_for(0.3)
     assert state.applier.is_busy
     check.assert_not_called()
+
+
+def test_an_urgent_pass_ignores_the_period_and_waits_for_its_own_fetches() -> None:
+    cluster = ThreeMembers(scrub_period_s=0.0)
+    process = cluster.elect()
+    cluster.run_for(3.0)
+    scrubber = process.runtime.background.scrubber
+    done = Mock()
+    with (
+        patch.object(process.backend, "is_cold", True),
+        patch.object(process.backend, "fetch", return_value=True) as fetch,
+        patch("etcdpy.server.repair.scrubber.check_small_buckets", return_value=[]) as read,
+    ):
+        for _ in range(2):
+            scrubber.hurry(done)
+            cluster.run_for(0.3)
+    abandoned, current = (
+        call.args[2] for call in fetch.call_args_list if call.args[1] is fetch_small_buckets
+    )
+    process.run_pending(abandoned)
+    cluster.run_for(0.3)
+    assert (read.called, done.called) == (False, False)
+    process.run_pending(current)
+    cluster.run_until(lambda: done.called)

@@ -34,3 +34,11 @@ def test_a_member_of_several_that_cannot_start_is_advised_a_replacement():
     with pytest.raises(BackendCorrupt, match=r"To replace it, .* --join") as refused:
         cluster.restart(cluster.roles[1], is_unreadable=True)
     assert "restore" not in str(refused.value)
+
+
+def test_a_member_without_a_database_finds_its_peers_in_the_raft_snapshot():
+    cluster = Cluster(snapshot_count=2)
+    follower = cluster.roles[1]
+    urls = [member.peer_urls for member in follower.member.state.membership.members]
+    follower = cluster.restart(follower, is_unreadable=True)
+    assert [member.peer_urls for member in follower.member.state.membership.members] == urls

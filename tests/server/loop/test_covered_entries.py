@@ -1,0 +1,89 @@
+"""Entries that the database already contains, after a restart, a snapshot or a repair, have no effect."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from etcdpy.raft import codec
+from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType
+from etcdpy.server.base.damage import Damage
+from etcdpy.server.loop.committed_entries import CommittedEntries
+from etcdpy.state.mvcc.errors import Finding
+
+pytestmark = pytest.mark.patches
+
+
+@pytest.fixture
+def member():
+    """A member whose database contains the first two entries."""
+    member = Mock(applied_index=0, is_stopped=False)
+    member.scheduler.rows_max = 100
+    member.node.has_unsaved_snapshot = False
+    member.state.backend.configure_mock(consistent_index=2, is_cold=False)
+    member.state.lessor.is_loading = False
+    member.state.applier.touched = 0
+    member.state.damage = Damage()
+    return member
+
+
+@pytest.fixture
+def committed(member):
+    comparison = Mock(trail=Mock(applied=0), begin_epoch=lambda: Mock(applied=0))
+    return CommittedEntries(member, Mock(comparison=comparison), Mock(), Mock())
+
+
+def additions(*indexes):
+    """Return entries that each add the member whose ID is their index."""
+    changes = {
+        index: codec.encode_conf_change(ConfChange(ConfChangeType.ADD_NODE, index)) for index in indexes
+    }
+    return [Entry(1, index, EntryType.CONF_CHANGE, data) for index, data in changes.items()]
+
+
+def added_ids(member):
+    stored = [call.args[0].node_id for call in member.state.membership.apply.call_args_list]
+    in_raft = [call.args[0].node_id for call in member.node.apply_conf_change.call_args_list]
+    assert stored == list(filter(None, in_raft))
+    return stored
+
+
+def run_step(member):
+    member.scheduler.job.call_args.args[1]()
+
+
+def test_a_replay_never_moves_the_consistent_index_back(member, committed):
+    for index in (1, 2, 3):
+        committed.add(additions(index))
+    member.state.backend.set_consistent.assert_called_once_with(3, 1)
+    assert added_ids(member) == [3]
+
+
+def test_a_halted_member_adopts_only_the_changes_that_its_database_lacks(member, committed):
+    member.state.damage.add(Finding("damage"))
+    member.state.damage.halt()
+    committed.add([*additions(1, 2, 3), Entry(1, 4)])
+    run_step(member)
+    assert (added_ids(member), member.applied_index) == ([3], 3)
+    member.reads.fail.assert_called_once()
+    member.state.backend.set_consistent.assert_not_called()
+
+
+def test_a_snapshot_ends_the_wait_for_a_flush_of_the_old_database(member, committed):
+    committed.awaits_flush = True
+    committed.add(additions(1, 2, 3))
+    member.applied_index = 5
+    committed.skip_to(5)
+    committed.add(additions(6))
+    assert added_ids(member) == [6]
+
+
+def test_a_repair_continues_after_the_last_entry_of_its_database(member, committed):
+    committed.awaits_flush = True
+    committed.add(additions(1, 2, 3, 4, 5))
+    committed.cover(4)
+    member.node.has_unsaved_snapshot = True
+    run_step(member)
+    assert added_ids(member) == [], "Raft already uses the snapshot's configuration"
+    member.node.has_unsaved_snapshot = False
+    run_step(member)
+    assert added_ids(member) == [5]

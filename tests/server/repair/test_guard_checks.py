@@ -1,0 +1,43 @@
+"""The checks of `DamageGuard` on a mock of the member."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from etcdpy.server.base.damage import Cause, Damage
+from etcdpy.server.base.errors import Damaged, DataLoss, Outvoted
+from etcdpy.server.repair.damage_guard import DamageGuard
+from etcdpy.state.mvcc.errors import Finding
+
+
+@pytest.fixture
+def member():
+    return Mock(is_stopped=False, state=Mock(damage=Damage()))
+
+
+def test_an_outvoted_member_is_called_damaged_only_after_a_finding(member):
+    member.state.damage.set_opponents([2, 3], True)
+    assert type(DamageGuard(member).refusal) is Outvoted
+    member.state.damage.add(Finding("damage"))
+    assert type(DamageGuard(member).refusal) is Damaged
+
+
+def test_a_damaged_index_entry_blocks_its_key_but_a_damaged_record_does_not(member):
+    member.state.damage.add(Finding("record", b"a", is_record=True))
+    member.state.damage.add(Finding("index entry", b"b"))
+    member.state.damage.move(Cause.NO_HEALTHY_PEER)
+    DamageGuard(member).check_keys([(b"a", b"b"), (b"c", b"\0")])
+    with pytest.raises(DataLoss, match="'b'"):
+        DamageGuard(member).check_keys([(b"b", b"\0")])
+
+
+def test_a_large_write_is_checked_in_steps_and_gets_one_result(member):
+    steps = []
+    results = []
+    member.scheduler.add = steps.append
+    member.state.store.configure_mock(rows_max=10, check_values=lambda *_: [10, 10, 1])
+    DamageGuard(member).check_write([(b"a", b"z")], [], results.append)
+    for _ in range(2):
+        assert (len(steps), results) == (1, [])
+        steps.pop()()
+    assert (steps, results) == ([], [None])
