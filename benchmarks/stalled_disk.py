@@ -8,7 +8,7 @@ hits every kind of sync, while the member's file system still accepts writes. Te
 
     busy      one member, a put every 10 ms, and two stalls of 15 s with a moment between them
     quiet     one member, a stall of 20 s, and a first put after 6 s, when ext4's journal is stalled too
-    leader    three members, whose leader stalls for 15 s. The leases are at the leader, the puts at a follower
+    leader    three members, whose leader stalls for 15 s. It has the leases, and a follower the puts
     all       three members that stall together for 3 s, five times
     slow      three members whose syncs take up to 0.7 s, for 14 s
 

@@ -51,6 +51,9 @@ UNSENT_STEPS_MAX: Final = 32
 PROGRESS_INTERVAL_S: Final = 600.0
 # Merge the events of several revisions into one response up to this size, since clients limit message sizes.
 PENDING_BYTES_MAX: Final = 64 * 1024
+# A batch with this many events is sent without waiting for its pause. A larger one saves a client little
+# more time, and lets fast writers get further ahead of the watchers.
+PENDING_EVENTS_MAX: Final = 48
 
 NO_PUT: Final = 0
 NO_DELETE: Final = 1
@@ -346,7 +349,9 @@ class WatchHub:
     def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes], fan_out: int) -> None:
         size = sum(map(len, fields))
         pending = self._pending.get(group)
-        if pending is not None and pending.size + size > PENDING_BYTES_MAX:
+        if pending is not None and (
+            pending.size + size > PENDING_BYTES_MAX or len(pending.fields) >= PENDING_EVENTS_MAX
+        ):
             self._close_group(group)
             pending = None
         if pending is None:

@@ -109,6 +109,14 @@ def test_the_responses_of_all_crowds_count_together(bench, keys, ranges, watcher
     assert bench.hub.delivered_responses < 4000
 
 
+def test_a_full_batch_does_not_wait_for_its_pause(bench):
+    watcher = bench.watch(b"a", 100)
+    bench.put(*[b"a"] * 100)
+    assert bench.batches[watcher] == [1, 48, 48]
+    bench.wait(0.1)
+    assert bench.batches[watcher] == [1, 48, 48, 3]
+
+
 def test_a_watcher_does_not_wait_for_the_crowd_of_another_key(bench):
     crowd = bench.watch(b"a", 1000)
     waiter = bench.watch(b"lock")

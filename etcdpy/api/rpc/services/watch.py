@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 PENDING_BYTES_MAX: Final = 1024 * 1024
 # All watches of a stream may get a batch at the same moment, which says nothing about the client's speed.
 # While memory is plentiful, the limit is therefore at least this much for each watch.
-PENDING_BYTES_PER_WATCH: Final = 128 * 1024
+PENDING_BYTES_PER_WATCH: Final = 256 * 1024
 # etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
