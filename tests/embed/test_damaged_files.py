@@ -8,7 +8,7 @@ import pytest
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.server.startup import bootstrap
-from etcdpy.storage.wal.torn_write import content_end
+from etcdpy.storage.wal.record import content_end
 from tests.support.bad_sector import fail_with_eio
 from tests.support.programs import Kind
 from tests.support.server import Server

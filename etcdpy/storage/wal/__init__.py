@@ -26,6 +26,7 @@ Read `log` first.
     later_append      finding records after a hole, which prove that it is corruption
     record            the bytes of a record, and the CRC chain
     segment           naming, locking and preallocating segment files
+    segment_file      reading a segment in blocks
     snapshot_files    the `.snap` files
     entry_reader      reading entries back for lagging followers; `committed_reader` does it for the backup
     files             the file system interface

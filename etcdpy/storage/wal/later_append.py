@@ -24,9 +24,13 @@ from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.storage.wal.files import SECTOR_BYTES
 from etcdpy.storage.wal.record import (
     FIELD_BYTES,
+    FRAME_HEAD_BYTES_MAX,
+    WINDOW_BYTES,
     BadRecord,
+    Content,
     RecordKind,
     RecordReader,
+    content_end,
     read_head,
     read_length,
     read_sizes,
@@ -106,7 +110,7 @@ class _Chain:
         )
 
 
-def has_later_append(data: bytes, offset: int, size: int, first_index: int) -> bool:
+def has_later_append(data: Content, offset: int, size: int, first_index: int) -> bool:
     """Whether records of a later append follow the invalid record at `offset` of a segment.
 
     Args:
@@ -131,9 +135,9 @@ def has_later_append(data: bytes, offset: int, size: int, first_index: int) -> b
     )
 
 
-def _find_chains(data: bytes, offset: int, before: _Chain, last_index: int) -> Iterator[_Chain]:
+def _find_chains(data: Content, offset: int, before: _Chain, last_index: int) -> Iterator[_Chain]:
     """Yield the chains from `offset` on that can follow the records before the hole."""
-    content_bytes = len(data.rstrip(b"\0"))
+    content_bytes = content_end(data)
     while (start := _next_record(data, offset)) >= 0:
         chain = _Chain(start, _records_from(data, start))
         # Only a snapshot lets the index grow faster than the file. If its record is in the hole, the chain
@@ -182,21 +186,25 @@ def _spans_fsync(
     return False
 
 
-def _next_record(data: bytes, offset: int) -> int:
+def _next_record(data: Content, offset: int) -> int:
     """Return the first offset from `offset` on with a length field and a matching header, or -1."""
-    for match in _RECORD_START.finditer(data, offset + FIELD_BYTES):
-        start = match.start() - FIELD_BYTES
-        if start % FIELD_BYTES == 0:
-            with suppress(BadRecord):
-                read_head(data, match.start(), read_sizes(start, read_length(data, start))[0])
-                return start
+    for window_start in range(offset, len(data), WINDOW_BYTES):
+        window = data[window_start : window_start + WINDOW_BYTES + FRAME_HEAD_BYTES_MAX]
+        for match in _RECORD_START.finditer(window, FIELD_BYTES):
+            start = match.start() - FIELD_BYTES
+            if start < WINDOW_BYTES and (window_start + start) % FIELD_BYTES == 0:
+                with suppress(BadRecord):
+                    read_head(window, match.start(), read_sizes(start, read_length(window, start))[0])
+                    return window_start + start
     return -1
 
 
-def _records_from(data: bytes, start: int) -> Iterator[_Record]:
+def _records_from(data: Content, start: int) -> Iterator[_Record]:
     """Yield the records of a chain. The first one cannot be checked, and gets no data if it looks torn."""
-    size, end = read_sizes(start, read_length(data, start))
-    kind, crc, body_start = read_head(data, start + FIELD_BYTES, size)
+    head = data[start : start + FRAME_HEAD_BYTES_MAX]
+    size, end = read_sizes(start, read_length(head, 0))
+    kind, crc, head_bytes = read_head(head, FIELD_BYTES, size)
+    body_start = start + head_bytes
     body_end = start + FIELD_BYTES + size
     sector = min(body_start + _STATE_BYTES_MAX, body_end - 1) // SECTOR_BYTES * SECTOR_BYTES
     is_written = any(data[sector : sector + SECTOR_BYTES])

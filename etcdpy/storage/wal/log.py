@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.storage.wal.entry_reader import EntryReader, Runs
 from etcdpy.storage.wal.errors import LogExists, LogFailed
-from etcdpy.storage.wal.files import Files, RealFiles, write_all, write_file
+from etcdpy.storage.wal.files import Files, RealFiles, write_all
 from etcdpy.storage.wal.metrics import WalMetrics
-from etcdpy.storage.wal.record import RecordKind, encode_record, encode_records
+from etcdpy.storage.wal.record import RecordKind, content_end, encode_record, encode_records
 from etcdpy.storage.wal.recovery import (
     DiscardedTail,
     Recovered,
@@ -38,7 +38,6 @@ from etcdpy.storage.wal.segment import (
     prepare_segment,
     select_segments,
 )
-from etcdpy.storage.wal.torn_write import content_end
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -357,7 +356,7 @@ class Log:
             if scan.torn:
                 recovered.discarded = tail = self._keep_torn_write(scan)
                 recovered.repaired = tail.copy
-            self._rewrite(scan.record.data, recovery.synced_offset)
+            self._rewrite(scan, recovery.synced_offset)
             self._clear_tail()
             files.sync_directory(directory)  # the last run may have failed to sync the newest segment's name
         if self._hard_state:
@@ -368,17 +367,17 @@ class Log:
 
     def _keep_torn_write(self, scan: SegmentScan) -> DiscardedTail:
         """Save a copy of a segment that ends in a torn write, for the operator."""
-        data, copy = scan.record.data, scan.path.with_name(scan.path.name + ".broken")
-        write_file(self._files, copy, data)
-        return DiscardedTail(scan.path, self._offset, content_end(data) - self._offset, copy)
+        copy = scan.path.with_name(scan.path.name + ".broken")
+        scan.file.save_as(copy)
+        return DiscardedTail(scan.path, self._offset, content_end(scan.file) - self._offset, copy)
 
-    def _rewrite(self, data: bytes, start: int) -> None:
+    def _rewrite(self, scan: SegmentScan, start: int) -> None:
         """Write the records from `start` on again, so that the next fsync covers them.
 
         After a failed fsync, Linux keeps the pages in its cache but marks them as clean. They can then be
         read, although they are not on the disk, and no later fsync writes them.
         """
-        write_all(self._files, self._segments[-1][1], data[start : self._offset], start)
+        scan.file.copy_to(self._segments[-1][1], start, self._offset)
 
     def _clear_tail(self) -> None:
         """Overwrite the rest of the segment with zeros, and remove unfinished segments.

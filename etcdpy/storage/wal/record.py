@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from google_crc32c import extend
 
@@ -43,7 +43,21 @@ class BadRecord(Exception):
         self.reason = reason
 
 
+class Content(Protocol):
+    """The bytes of a segment, in memory or in a `SegmentFile`."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, span: slice, /) -> bytes: ...
+
+
 FIELD_BYTES: Final = 8
+# Maximum size of a record header: three tags, the kind, and a CRC and a length of up to ten bytes each.
+HEAD_BYTES_MAX: Final = 24
+FRAME_HEAD_BYTES_MAX: Final = FIELD_BYTES + HEAD_BYTES_MAX
+# A `Content` is read in slices of this size, unless a record is larger.
+WINDOW_BYTES: Final = 1 << 16
+_ZEROS: Final = bytes(WINDOW_BYTES)
 _LENGTH: Final = Struct("<Q")
 _SIZE_MASK: Final = (1 << 56) - 1
 _PADDINGS: Final = [bytes(count) for count in range(8)]
@@ -130,8 +144,12 @@ class RecordReader:
     and `body` describe the record that was read.
     """
 
-    def __init__(self, data: bytes, crc: int | None, offset: int = 0) -> None:
+    def __init__(self, data: Content, crc: int | None, offset: int = 0) -> None:
         self.data = data
+        self._size = len(data)
+        self._window = data if isinstance(data, bytes) else b""
+        self._window_start = 0
+        self._window_end = len(self._window)
         self.offset = offset
         self.crc = crc
         self.start = offset
@@ -145,18 +163,30 @@ class RecordReader:
 
     def advance(self) -> bool:
         """Read the next record, or return False at the end. This is twice as fast as iterating."""
-        data, offset = self.data, self.offset
-        field = read_length(data, offset)
-        if field == 0:
-            return False
-        size, end = read_sizes(offset, field)
-        if end > len(data):
-            raise BadRecord(offset, f"the file ends at {len(data)}, but the record ends at {end}")
-        start = offset + FIELD_BYTES
-        kind, crc, data_offset = read_head(data, start, size)
-        body_end = start + size
-        body = data[data_offset:body_end]
-        if end != body_end and data[body_end:end] != _PADDINGS[end - body_end]:
+        offset = self.offset
+        if offset + FRAME_HEAD_BYTES_MAX > self._window_end and self._window_end < self._size:
+            self._move_window(offset + WINDOW_BYTES)
+        position = offset - self._window_start
+        try:
+            field = read_length(self._window, position)
+            if field == 0:
+                return False
+            size, end = read_sizes(offset, field)
+            if end > self._size:
+                raise BadRecord(offset, f"the file ends at {self._size}, but the record ends at {end}")
+            kind, crc, body_start = read_head(self._window, position + FIELD_BYTES, size)
+        except BadRecord as bad:  # its offset may be relative to the window
+            raise BadRecord(offset, bad.reason) from None
+        # A damaged length may span most of the file, so the data is read only after the header confirms it.
+        if end > self._window_end:
+            self._move_window(end)
+            body_start -= position
+            position = 0
+        window = self._window
+        body_end = position + FIELD_BYTES + size
+        body = window[body_start:body_end]
+        padding = -size % 8
+        if padding and window[body_end : body_end + padding] != _PADDINGS[padding]:
             raise BadRecord(offset, "the padding is not zero")
         if kind is _CRC or self.crc is None:
             self._begin_chain(offset, kind, crc, body)
@@ -167,6 +197,11 @@ class RecordReader:
         self.offset = end
         self.start, self.kind, self.body = offset, kind, body
         return True
+
+    def _move_window(self, end: int) -> None:
+        self._window = self.data[self.offset : end]
+        self._window_start = self.offset
+        self._window_end = self.offset + len(self._window)
 
     def _begin_chain(self, offset: int, kind: RecordKind, crc: int, body: bytes) -> None:
         """Start the CRC chain, or check that this CRC record continues the previous segment's chain."""
@@ -218,3 +253,12 @@ def read_head(data: bytes, start: int, size: int) -> tuple[RecordKind, int, int]
     if data_bytes < 0 or offset - start + data_bytes != size:
         raise BadRecord(field, f"a record of {size} bytes with {data_bytes} bytes of data")
     return kind, crc, offset
+
+
+def content_end(data: Content) -> int:
+    """Return the offset after the last byte that is not zero."""
+    end = len(data)
+    while end >= WINDOW_BYTES and data[end - WINDOW_BYTES : end] == _ZEROS:
+        end -= WINDOW_BYTES
+    start = max(0, end - WINDOW_BYTES)
+    return start + len(data[start:end].rstrip(b"\0"))

@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.proto import raft_pb2, wal_pb2
 from etcdpy.proto.wire.entry_head import TAG_TYPE, read_entry_head
 from etcdpy.storage.wal.entry_reader import Runs
-from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord, UnreadableSegment
-from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
+from etcdpy.storage.wal.errors import CorruptRecord, MissingEntries, MissingSnapshotRecord
+from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader, content_end
 from etcdpy.storage.wal.segment import contiguous_end, list_segments
-from etcdpy.storage.wal.torn_write import content_end, is_torn
+from etcdpy.storage.wal.segment_file import SegmentFile
+from etcdpy.storage.wal.torn_write import is_torn
 
 if TYPE_CHECKING:
     from etcdpy.storage.wal.files import Files
@@ -102,10 +102,13 @@ class SegmentScan:
         torn: whether a torn write must be removed at that position.
     """
 
-    def __init__(self, name: SegmentName, path: Path, data: bytes, crc: int | None, *, newest: bool) -> None:
+    def __init__(
+        self, name: SegmentName, path: Path, file: SegmentFile, crc: int | None, *, newest: bool
+    ) -> None:
         self.name = name
         self.path = path
-        self.record = RecordReader(data, crc)
+        self.file = file
+        self.record = RecordReader(file, crc)
         self.torn = False
         self._newest = newest
 
@@ -119,12 +122,12 @@ class SegmentScan:
         try:
             if reader.advance():
                 return True
-            if content_end(reader.data) <= reader.offset:
+            if content_end(self.file) <= reader.offset:
                 return False
             reason = "the log has a hole, with more data after it"
         except BadRecord as bad:
             reason = bad.reason
-        if not (self._newest and is_torn(reader.data, reader.offset, self.name.first_index)):
+        if not (self._newest and is_torn(self.file, reader.offset, self.name.first_index)):
             raise CorruptRecord(self.path, reader.offset, reason)
         self.torn = True
         return False
@@ -135,18 +138,9 @@ def scan_segments(files: Files, directory: Path, names: Sequence[SegmentName]) -
     crc: int | None = None
     for name in names:
         path = directory / str(name)
-        scan = SegmentScan(name, path, _read_segment(files, path), crc, newest=name == names[-1])
+        scan = SegmentScan(name, path, SegmentFile(files, path), crc, newest=name == names[-1])
         yield scan
         crc = scan.record.crc
-
-
-def _read_segment(files: Files, path: Path) -> bytes:
-    try:
-        return files.read(path)
-    except OSError as error:
-        if is_unreadable(error):
-            raise UnreadableSegment(path, error) from error
-        raise
 
 
 class Recovery:

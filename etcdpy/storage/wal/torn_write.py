@@ -15,24 +15,28 @@ A corrupt record whose value has many zeros could pass that test, so two more co
 
 from __future__ import annotations
 
-from typing import Final
-
 from etcdpy.storage.wal.files import SECTOR_BYTES
 from etcdpy.storage.wal.later_append import has_later_append
-from etcdpy.storage.wal.record import FIELD_BYTES, BadRecord, read_head, read_length, read_sizes
+from etcdpy.storage.wal.record import (
+    FIELD_BYTES,
+    FRAME_HEAD_BYTES_MAX,
+    HEAD_BYTES_MAX,
+    BadRecord,
+    Content,
+    read_head,
+    read_length,
+    read_sizes,
+)
 
-_BLOCK: Final = bytes(1 << 16)
-# Maximum size of a record header: three tags, the kind, and a CRC and a length of up to ten bytes each.
-_HEAD_BYTES_MAX: Final = 24
 
-
-def is_torn(data: bytes, offset: int, first_index: int = 0) -> bool:
+def is_torn(data: Content, offset: int, first_index: int = 0) -> bool:
     """Whether the bytes at `offset`, which are not a valid record, may be a torn last write.
 
     `first_index` is the index in the name of the segment.
     """
+    head = data[offset : offset + FRAME_HEAD_BYTES_MAX]
     try:
-        field = read_length(data, offset)
+        field = read_length(head, 0)
         if field == 0:
             sector_end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
             return not any(data[offset:sector_end]) and not has_later_append(data, offset, 0, first_index)
@@ -43,15 +47,15 @@ def is_torn(data: bytes, offset: int, first_index: int = 0) -> bool:
     missing = _first_missing(data, offset, offset + FIELD_BYTES + size)
     if missing == len(data) and end <= len(data):
         return False
-    if missing >= offset + FIELD_BYTES + min(size, _HEAD_BYTES_MAX):  # the whole header was written
+    if missing >= offset + FIELD_BYTES + min(size, HEAD_BYTES_MAX):  # the whole header was written
         try:
-            read_head(data, offset + FIELD_BYTES, size)
+            read_head(head, FIELD_BYTES, size)
         except BadRecord:
             return False
     return not has_later_append(data, offset, size, first_index)
 
 
-def _first_missing(data: bytes, offset: int, end: int) -> int:
+def _first_missing(data: Content, offset: int, end: int) -> int:
     """Return the offset of the first all-zero sector after the sector of `offset`, or the file size.
 
     `end` excludes the padding, because a sector that holds only padding always looks missing.
@@ -62,12 +66,3 @@ def _first_missing(data: bytes, offset: int, end: int) -> int:
             return start
         start += SECTOR_BYTES
     return len(data)
-
-
-def content_end(data: bytes) -> int:
-    """Return the offset after the last byte that is not zero."""
-    end = len(data)
-    while end >= len(_BLOCK) and data[end - len(_BLOCK) : end] == _BLOCK:
-        end -= len(_BLOCK)
-    start = max(0, end - len(_BLOCK))
-    return start + len(data[start:end].rstrip(b"\0"))

@@ -103,6 +103,7 @@ def test_a_lack_of_permission_is_not_taken_for_damage(disk: SimDisk, log: Log, d
     snapshots.save(SNAPSHOT)
     log.close()
     disk.read = Mock(side_effect=PermissionError(errno.EACCES, "denied"))
+    disk.read_at = disk.read
     with pytest.raises(PermissionError):
         list(snapshots.valid_snapshots())
     with pytest.raises(PermissionError):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader, encode_record
-from etcdpy.storage.wal.torn_write import content_end, is_torn
+from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader, content_end, encode_record
+from etcdpy.storage.wal.torn_write import is_torn
 
 
 def frame(body: bytes) -> bytes:

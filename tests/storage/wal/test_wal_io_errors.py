@@ -65,10 +65,10 @@ def test_an_unreadable_segment_is_named(
     disk: SimDisk, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Log.create(directory, b"who", segment_bytes=SEGMENT_BYTES, files=disk).close()
-    monkeypatch.setattr(disk, "read", fail_with_eio)
+    monkeypatch.setattr(disk, "read_at", fail_with_eio)
     with pytest.raises(UnreadableSegment, match=r"0\.wal: the disk cannot read .* `etcdpyutl recover"):
         Log.open(directory, SnapshotRecord(), files=disk)
-    monkeypatch.setattr(disk, "read", Mock(side_effect=PermissionError(13, "Permission denied")))
+    monkeypatch.setattr(disk, "read_at", Mock(side_effect=PermissionError(13, "Permission denied")))
     with pytest.raises(PermissionError):
         Log.open(directory, SnapshotRecord(), files=disk)
 
