@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 import resource
+from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,8 @@ _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 # A field of `memory.stat` in cgroup v1. It includes the limits of parent cgroups that a container cannot see.
 _INHERITED_LIMIT = "hierarchical_memory_limit "
 _M_ARENA_MAX = -8  # a parameter of glibc's `mallopt`
+_SMALL_BYTES = 128 << 20
+_FULL_BYTES = 1 << 30
 
 
 def memory_bytes() -> int:
@@ -33,6 +36,18 @@ def memory_bytes() -> int:
     if (addresses := address_limit_bytes()) is not None:
         limits.append(addresses // 3)
     return min(limits)
+
+
+_memory_at_start = cache(memory_bytes)
+
+
+def scale_to_memory(small: int, full: int) -> int:
+    """Return the size of a cache or a backlog for the memory that this process has started with.
+
+    The size is `small` with 128 MiB or less, `full` with 1 GiB or more, and grows linearly in between.
+    """
+    memory = min(max(_memory_at_start(), _SMALL_BYTES), _FULL_BYTES)
+    return small + (full - small) * (memory - _SMALL_BYTES) // (_FULL_BYTES - _SMALL_BYTES)
 
 
 def address_limit_bytes() -> int | None:

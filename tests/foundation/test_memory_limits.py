@@ -54,6 +54,24 @@ def test_a_system_without_control_groups_has_no_limit(tmp_path):
     assert list(memory.cgroup_limits(tmp_path)) == []
 
 
+PRINT_SIZES = """
+import resource, sys
+resource.setrlimit(resource.RLIMIT_DATA, (int(sys.argv[1]), int(sys.argv[1])))
+from etcdpy.server.background.raft_snapshots import LOG_BYTES_MAX, LOG_BYTES_MAX_FOR_FOLLOWERS
+from etcdpy.state.mvcc import range_cache, values
+print(values.CACHE_BYTES, range_cache.CACHE_BYTES_MAX, LOG_BYTES_MAX, LOG_BYTES_MAX_FOR_FOLLOWERS)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux" or memory.memory_bytes() < 1536 * MIB, reason="sets `ulimit -d`")
+@pytest.mark.parametrize(
+    ("limit_mib", "sizes_mib"), [(120, [4, 2, 4, 4]), (576, [34, 17, 34, 130]), (1536, [64, 32, 64, 256])]
+)
+def test_caches_and_the_log_follow_the_memory_limit(limit_mib, sizes_mib):
+    output = subprocess.check_output([sys.executable, "-c", PRINT_SIZES, str(limit_mib * MIB)])
+    assert [int(size) / MIB for size in output.split()] == sizes_mib
+
+
 @pytest.fixture
 def limit_addresses(monkeypatch):
     """Return a function that pretends a limit, and how much of it is in use."""

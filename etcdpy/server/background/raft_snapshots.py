@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.proto.raft_pb2 import Snapshot
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.tracker import ProgressState
@@ -21,9 +22,11 @@ if TYPE_CHECKING:
 
 # When the in-memory log exceeds this size, a Raft snapshot is written and the log's older half is dropped.
 # Evicted entries count too.
-LOG_BYTES_MAX = 64 << 20
+LOG_BYTES_MAX = scale_to_memory(4 << 20, 64 << 20)
 # Size limit for the in-memory log while a connected follower still needs the older half of the log.
-LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
+LOG_BYTES_MAX_FOR_FOLLOWERS = scale_to_memory(4 << 20, 256 << 20)
+# That limit if the WAL may lack the entries. A follower that is further behind then needs the whole database.
+LOG_BYTES_MAX_WITHOUT_WAL = scale_to_memory(16 << 20, 256 << 20)
 # The log varies by this fraction around `Limits.applied_log_bytes`, so that entries are evicted in batches.
 EVICTION_SHARE = 0.05
 # For this long after the WAL was last trimmed, it does not count as a source for lagging followers.
@@ -53,9 +56,8 @@ class RaftSnapshots:
         self._evict_at, self._evict_to = 0.0, 0
         config = member.config
         # With one segment, each snapshot may remove the latest entries from the WAL.
-        self._evicts_by_size = (
-            member.node.has_compacted_entries and not config.has_catchup_entries and config.max_wals != 1
-        )
+        self._keeps_wal = member.node.has_compacted_entries and config.max_wals != 1
+        self._evicts_by_size = self._keeps_wal and not config.has_catchup_entries
         self._eviction_bytes = int(EVICTION_SHARE * limits.applied_log_bytes)
         self._large_log_bytes = self._evict_at_bytes = limits.applied_log_bytes + self._eviction_bytes
         self._trimmed_until = 0.0
@@ -172,6 +174,7 @@ class RaftSnapshots:
         return node.create_snapshot(member.applied_index, node.conf_state)
 
     def _flushed(self, snapshot: Snapshot, error: BackendError | None) -> None:
+        self._member.wakeup.wake()  # writes may have waited for the flush
         if error is None:
             self._write_snapshot(snapshot)
         else:  # a received snapshot has replaced the backend, or the member will stop
@@ -207,7 +210,9 @@ class RaftSnapshots:
         The recent entries are kept so that slightly lagging followers do not need the whole database.
         """
         member, node = self._member, self._member.node
-        is_too_large = node.log_bytes > LOG_BYTES_MAX_FOR_FOLLOWERS
+        has_wal = self._keeps_wal and member.clock() >= self._trimmed_until
+        bytes_max = LOG_BYTES_MAX_FOR_FOLLOWERS if has_wal else LOG_BYTES_MAX_WITHOUT_WAL
+        is_too_large = node.log_bytes > bytes_max
         end = covered - member.config.snapshot_catchup_entries
         if node.log_bytes > LOG_BYTES_MAX:
             by_size = min(covered, node.find_compaction_index(LOG_BYTES_MAX // 2))

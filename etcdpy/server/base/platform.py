@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.foundation.systems import BOOT_CLOCK
 from etcdpy.raft.config import MIB
 from etcdpy.server.base.extension import Extension
@@ -50,7 +51,7 @@ class Limits:
     log_age_s: float = 60.0
     aging_log_bytes_min: int = MIB // 4
     # About this much of the applied log stays in memory, if followers can catch up from the WAL.
-    applied_log_bytes: int = 4 * MIB
+    applied_log_bytes: int = scale_to_memory(MIB, 4 * MIB)
     # Multiplier for the wait times of automatic maintenance.
     maintenance_time_scale: float = 1.0
 

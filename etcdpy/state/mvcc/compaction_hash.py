@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from google_crc32c import extend
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.hash import STEP_ROWS, HashKV, hash_bucket_name, joined
 from etcdpy.state.mvcc.key_index import Row
@@ -34,8 +35,8 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.compaction import ReadHold
 
 HASHES_MAX: Final = 10
-# Maximum number of digests in memory (13 MB).
-DIGESTS_MAX: Final = 500_000
+# Maximum number of digests in memory (26 bytes each).
+DIGESTS_MAX: Final = scale_to_memory(50_000, 500_000)
 # The digests of one or more steps form a sorted *run*. A run counts as at least this many digests, which
 # bounds the number of runs to merge.
 RUN_DIGESTS_MIN: Final = 64

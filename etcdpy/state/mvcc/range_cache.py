@@ -9,8 +9,10 @@ Responses are opaque to the cache, which tracks only their sizes.
 
 from typing import Final
 
-# Memory budget of the cache: twice the largest response that is built in memory.
-CACHE_BYTES_MAX: Final = 32 << 20
+from etcdpy.foundation.memory import scale_to_memory
+
+# Memory budget of the cache. Its full size is twice the largest response that is built in memory.
+CACHE_BYTES_MAX: Final = scale_to_memory(2 << 20, 32 << 20)
 # Maximum number of cached responses. Kept small because every write checks its keys against each one.
 CACHED_MAX: Final = 8
 # Maximum number of requests remembered as seen once. Clients can send any number of distinct requests.

@@ -7,6 +7,7 @@ therefore check the keys of what they read, whether or not it was cached.
 from itertools import islice
 from typing import Final
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
@@ -15,7 +16,7 @@ from etcdpy.storage.backend.budget import StepBudget
 _KEY: Final = Bucket.KEY.value
 
 # Size of the cache of recently read values. A cache hit takes 0.05 µs, and a database lookup takes 0.5 µs.
-CACHE_BYTES: Final = 64 << 20
+CACHE_BYTES: Final = scale_to_memory(4 << 20, 64 << 20)
 # Memory overhead per cached value: two objects and a dict slot.
 CACHE_ENTRY_BYTES: Final = 200
 # Maximum bytes of key-values read per step. Copying them takes about a millisecond.

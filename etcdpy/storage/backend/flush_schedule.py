@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import Bucket
 from etcdpy.storage.backend.committer import Done, Job, call_all
@@ -13,7 +14,7 @@ from etcdpy.storage.backend.errors import BackendError
 PAUSE_RATIO: Final = 4
 PAUSE_S_MAX: Final = 0.25
 # A batch of this many operations is flushed even during the pause.
-OPERATIONS_MAX: Final = 100_000
+OPERATIONS_MAX: Final = scale_to_memory(20_000, 100_000)
 
 INTERVAL_S: Final = 0.1
 # A flush rewrites dozens of pages however little has changed, so a member lets a small batch wait this long.

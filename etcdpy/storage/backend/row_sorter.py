@@ -16,9 +16,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, Self
 
+from etcdpy.foundation.memory import scale_to_memory
+
 # A run of this size can be sorted within the CPU cache.
 RUN_ROWS: Final = 16_384
-RUN_BYTES: Final = 8 << 20
+RUN_BYTES: Final = scale_to_memory(2 << 20, 8 << 20)
 RUNS_MAX: Final = 256
 # One step of a merge sorts at most two blocks of each run.
 BLOCK_ROWS: Final = 64

@@ -78,6 +78,22 @@ def test_a_leader_keeps_entries_for_a_slow_follower_until_it_stops_responding():
     assert leader.node.log_bytes <= LARGE_BYTES
 
 
+@pytest.mark.parametrize("max_wals", [0, 1])
+def test_a_small_leader_drops_a_slow_followers_entries_only_if_the_wal_has_them(monkeypatch, max_wals):
+    monkeypatch.setattr(raft_snapshots, "LOG_BYTES_MAX", KEPT_BYTES)
+    monkeypatch.setattr(raft_snapshots, "LOG_BYTES_MAX_FOR_FOLLOWERS", KEPT_BYTES)
+    cluster, leader = start(max_wals=max_wals, snapshot_catchup_entries=5000)
+    follower, _ = cluster.others(leader)
+    state = follower.member.state
+    cluster.is_held = lambda message: message.to == follower.machine.id and message.type is MessageType.APP
+    write(cluster, leader)
+    assert (leader.node.log_bytes < 2 * KEPT_BYTES) == (max_wals == 0)
+
+    cluster.is_held = lambda _: False
+    cluster.run_until(lambda: follower.member.applied_index == leader.member.applied_index)
+    assert follower.member.state is state
+
+
 @pytest.mark.parametrize(
     "settings",
     [{"explicit": frozenset({"snapshot-catchup-entries"})}, {"max_wals": 1}],
