@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.raft.messages import Message, MessageType
 
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ APP_STREAM: Final = "msgapp"
 
 # Maximum data buffered for a peer that is not reading. etcd's limit is 4096 messages of any size.
 STREAM_BUFFER_BYTES_MAX: Final = 64 * 1024 * 1024
+# Raft sends a dropped append again, but not a forwarded write. So only appends have a lower limit.
+APPEND_BUFFER_BYTES_MAX: Final = scale_to_memory(4 * 1024 * 1024, STREAM_BUFFER_BYTES_MAX)
 # Frames are written as soon as they add up to this size, which limits the memory for joining them.
 CHUNK_BYTES: Final = 64 * 1024
 
@@ -50,8 +53,10 @@ class StreamWriter:
 
     def add(self, message: Message) -> bool:
         """Queue a message until `flush`. Return False if the buffer is full."""
-        if not self._frames and self._transport.get_write_buffer_size() > STREAM_BUFFER_BYTES_MAX:
-            return False
+        if not self._frames and (buffered := self._transport.get_write_buffer_size()):
+            is_append = message.type is MessageType.APP
+            if buffered > STREAM_BUFFER_BYTES_MAX or (is_append and buffered > APPEND_BUFFER_BYTES_MAX):
+                return False
         frame = self._encoder.encode(message)
         self._frames.append(frame)
         self.frame_bytes += len(frame)

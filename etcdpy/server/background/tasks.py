@@ -264,7 +264,11 @@ class BackgroundTasks:
             # Exit, or the unflushed batch would grow without limit. Every entry is safe in the WAL.
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
-            backend.flush()
+            backend.flush(self._flushed)
+
+    def _flushed(self, _error: Exception | None) -> None:
+        if self._member.inbox.requests:  # they may have waited for the flush
+            self._member.wakeup.wake()
 
 
 def _housekeeping_interval_s(config: Config, limits: Limits) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.raft.errors import ProposalDropped
 from etcdpy.server.apply.repeated_logins import repeat_login
 
@@ -19,7 +20,9 @@ if TYPE_CHECKING:
 PROPOSAL_OVERHEAD_BYTES: Final = 1024
 # A backlog above this size is passed to Raft one batch at a time, with about this many bytes per batch. A
 # follower forwards each batch in one message, which must fit within the peer port's size limit.
-PART_BYTES: Final = 16 << 20
+# A batch is copied several times. A small one also lets a follower that catches up from the WAL receive
+# more in each round trip than the clients write.
+PART_BYTES: Final = scale_to_memory(256 << 10, 16 << 20)
 
 
 class AcceptingTerm:

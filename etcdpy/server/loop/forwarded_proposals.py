@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 # Further proposals are dropped once the buffer exceeds this size.
 HELD_BYTES_MAX: Final = 64 << 20
+# A message that waits for `held_s_max` is lost, so a slow flush delays it only by this share of that time.
+SLOWED_SHARE: Final = 0.25
 
 
 class ForwardedProposals:
@@ -27,6 +29,7 @@ class ForwardedProposals:
 
     Attributes:
         is_blocked: whether messages wait although Raft would accept them, because memory is used up.
+        is_slowed: whether messages wait for a short time, because a flush is far behind.
     """
 
     def __init__(self, node: RawNode, clock: Callable[[], float], held_s_max: float) -> None:
@@ -35,12 +38,13 @@ class ForwardedProposals:
         self._held_s_max = held_s_max
         self._bytes = 0
         self.is_blocked = False
+        self.is_slowed = False
         # (arrival time, message) pairs.
         self.held: deque[tuple[float, Message]] = deque()
 
     def step(self, message: Message) -> None:
         """Pass a PROP message to Raft, or buffer it if Raft is not accepting proposals."""
-        if not self.held and self._node.takes_proposals and not self.is_blocked:
+        if not self.held and self._node.takes_proposals and not self.is_blocked and not self.is_slowed:
             self._node.step(message)
         elif self._bytes <= HELD_BYTES_MAX:
             self.held.append((self._clock(), message))
@@ -50,6 +54,8 @@ class ForwardedProposals:
         """Pass the buffered messages to Raft if it accepts proposals again."""
         self.expire()
         while self.held and self._node.takes_proposals and not self.is_blocked:
+            if self.is_slowed and self._clock() - self.held[0][0] < SLOWED_SHARE * self._held_s_max:
+                break
             self._node.step(self._pop())
 
     def expire(self) -> None:

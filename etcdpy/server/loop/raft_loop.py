@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login
 from etcdpy.server.base.damage import Cause
@@ -39,17 +40,17 @@ if TYPE_CHECKING:
 # Backpressure: new proposals wait while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
 # If a follower has more unapplied entries than this, it drops incoming appends to limit the size of its log.
-UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
+UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = scale_to_memory(20_000, 100_000)
 # A heartbeat is late when this many intervals have passed since the previous heartbeat.
 LATE_HEARTBEATS: Final = 2
 # New writes are held back while more than this many operations are queued behind the running flush.
-OVERLOAD_OPERATIONS: Final = 400_000
+OVERLOAD_OPERATIONS: Final = scale_to_memory(40_000, 400_000)
 # The same limit for bytes. Entries stay in memory until a flush allows a Raft snapshot, and a restart loads
 # them again, so both would grow for as long as a flush stalls.
-OVERLOAD_BYTES: Final = 24 << 20
+OVERLOAD_BYTES: Final = scale_to_memory(2 << 20, 24 << 20)
 # A follower drops incoming appends at this higher limit, because the leader has to send them again. A leader
 # that has stalled or halted holds back forwarded writes there, until another member leads.
-OVERLOAD_BYTES_OF_FOLLOWER: Final = 128 << 20
+OVERLOAD_BYTES_OF_FOLLOWER: Final = scale_to_memory(3 << 20, 128 << 20)
 # Work that blocks the event loop for longer than this is logged.
 BLOCKED_S: Final = 0.1
 
@@ -100,6 +101,7 @@ class RaftLoop:
         self._late_s = LATE_HEARTBEATS * tick_s
         self._is_overloaded = False  # whether backend flushes are so far behind that new writes must wait
         self._flushed_batches = 0  # the backend's count at the last tick
+        self._counted_flush = -1  # that count when `queued_bytes` last restarted for a flush
         self._watches_flush = False  # whether the last check has found a state that a later one must end
         self._held_ticks = 0  # for how long the running flush has held back writes
         self._extra_ticks = 0  # by how much the size of that flush extends its deadline
@@ -130,13 +132,11 @@ class RaftLoop:
             self._lost.received(message)
         if kind is MessageType.PROP:
             is_repeated = member.state.membership.may_include_3_5
+            self._forwarded.is_slowed = self._count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
             kind is MessageType.APP
-            and (
-                len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
-                or self.committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER
-            )
+            and self._is_follower_full()
             and self._background.repair.received is None  # a repair needs the log up to its database
         ):
             return  # drop it; the leader will resend the entries
@@ -155,6 +155,37 @@ class RaftLoop:
             elif kind is MessageType.HEARTBEAT and message.from_ == self._leader:
                 self._ticker.defer()
         member.wakeup.wake()
+
+    def _is_follower_full(self) -> bool:
+        """Return whether too many entries wait to be flushed or applied."""
+        if self._count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER:
+            return True
+        unapplied = len(self.committed.waiting)
+        if not unapplied:
+            return False
+        node = self._member.node
+        average_bytes = node.log_bytes // max(node.last_index - node.first_index + 1, 1)
+        return (
+            unapplied > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+            or unapplied * average_bytes > OVERLOAD_BYTES_OF_FOLLOWER
+        )
+
+    def _count_queued_bytes(self) -> int:
+        """Return the size of the entries that wait for the running flush, or for the member to resume.
+
+        Large values can fill a small member's memory between two ticks, so each batch checks this.
+        """
+        state = self._member.state
+        backend = state.backend
+        committed = self.committed
+        if state.damage.is_healthy or state.damage.applies_entries:
+            if not backend.is_flushing or backend.lack_of_room is not None:
+                return 0
+            if backend.flushed_batches != self._counted_flush:
+                self._counted_flush = backend.flushed_batches
+                self._flush_bytes = committed.queued_bytes
+                committed.queued_bytes = 0
+        return committed.queued_bytes
 
     def tick(self) -> None:
         """Advance Raft's clock, process timeouts and run the tasks. Called once per heartbeat interval."""
@@ -225,9 +256,7 @@ class RaftLoop:
         # the alarm must get through.
         has_room = backend.lack_of_room is None
         is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
-        if not is_same_flush and state.damage.applies_entries:
-            self._flush_bytes = committed.queued_bytes
-            committed.queued_bytes = 0
+        committed.queued_bytes = self._count_queued_bytes()
         self._flushed_batches = backend.flushed_batches
         self._is_overloaded = has_room and (
             backend.open_operations > OVERLOAD_OPERATIONS or committed.queued_bytes > OVERLOAD_BYTES
@@ -278,6 +307,7 @@ class RaftLoop:
         node = member.node
         inbox = member.inbox
         if self._forwarded.held:
+            self._forwarded.is_slowed = self._count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
             self._forwarded.release()
         if inbox.decisions:
             for data in inbox.propose_decisions(member.led_term):
@@ -285,7 +315,7 @@ class RaftLoop:
                     proposal.done(Result(error=LeaderChanged()))
         if inbox.requests and (node.leader == member.member_id or self._can_forward()):
             is_behind = self._is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
-            if not is_behind:
+            if not is_behind and self._count_queued_bytes() <= OVERLOAD_BYTES:
                 inbox.propose_requests()
         if inbox.changes and (node.leader == member.member_id or self._can_forward()):
             inbox.propose_changes()

@@ -73,6 +73,34 @@ def test_own_writes_wait_for_the_flush(cluster):
     assert_all_succeed(cluster, results)
 
 
+@pytest.mark.parametrize(("is_forwarded", "accepted"), [(False, 5), (True, 10)])
+def test_writes_wait_before_the_next_tick(cluster, is_forwarded, accepted):
+    leader = cluster.elect()
+    process = cluster.others(leader)[0] if is_forwarded else leader
+    cluster.run_for(1)
+    results = []
+    with stalled_flush(cluster, leader):
+        for _ in range(PUTS):
+            request = pb.PutRequest(key=b"key", value=bytes(VALUE_BYTES))
+            process.member.propose("put", request.SerializeToString(), results.append)
+            process.run_pending()
+            cluster.pass_time(0.01)
+        assert accepted <= len(results) <= accepted + 2
+    assert_all_succeed(cluster, results)
+
+
+def test_a_follower_limits_the_bytes_that_it_has_not_applied(cluster, monkeypatch):
+    leader = cluster.elect()
+    follower = cluster.others(leader)[0]
+    committed = follower.runtime.raft_loop.committed
+    with monkeypatch.context() as patched:
+        patched.setattr(committed, "_apply_some", lambda: False)
+        put_slowly(cluster, leader)
+        assert 10 <= len(committed.waiting) <= 15
+    committed.resume()
+    cluster.run_until(lambda: keys_of(follower) == PUTS)
+
+
 def test_writes_continue_if_the_next_flush_starts_at_once(cluster):
     leader = cluster.elect()
     with stalled_flush(cluster, leader):
