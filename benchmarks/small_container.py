@@ -148,7 +148,7 @@ class SmallCluster:
             peaks = pool.submit(self._watch_peaks, ended)
             try:
                 figures: Figures = getattr(self, step)()
-            except (grpc.RpcError, OSError, RuntimeError, AssertionError) as error:
+            except Exception as error:  # noqa: BLE001  # a member that runs out of memory fails in many ways
                 figures = {"error": type(error).__name__}
             finally:
                 ended.set()
