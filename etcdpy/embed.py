@@ -435,6 +435,8 @@ class Server:
         if self._console is not None:
             await self._console.stop()
         if self._listeners is not None:
+            if not self.member.is_stopped:
+                self.member.state.hub.drain()  # events of acknowledged writes may be in a pause
             await self._listeners.stop()
         await self._transfer_leadership()
         if self._advancer is not None:

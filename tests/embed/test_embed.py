@@ -16,8 +16,10 @@ from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.urls import Url
+from etcdpy.state.mvcc import watch_pauses
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.backend import write_batch
+from tests.state.mvcc_watch.conftest import RecordingSink
 
 
 async def call(channel: grpc.aio.Channel, path: str, request: object, response: type) -> object:
@@ -229,3 +231,18 @@ def test_client_library_with_the_same_messages_can_be_imported() -> None:
     pool.Add(file)
     other_class = message_factory.GetMessageClass(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
     assert other_class is not pb.PutRequest
+
+
+@pytest.mark.patches
+def test_a_stopping_member_sends_the_events_of_a_pause(monkeypatch) -> None:
+    monkeypatch.setattr(watch_pauses, "PAUSE_S_PER_RESPONSE", 600)
+    sink = RecordingSink()
+
+    async def scenario() -> None:
+        async with embed.member() as etcd, AsyncClient(etcd.client_urls, timeout=60) as client:
+            etcd.member.state.hub.watch(b"a", watch_id=0, sink=sink)
+            await client.put("a", "sent at once")
+            await client.put("a", "paused")
+
+    asyncio.run(scenario())
+    assert sink.keys(0) == [(2, [b"a"]), (3, [b"a"])]

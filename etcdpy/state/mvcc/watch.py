@@ -254,6 +254,10 @@ class WatchHub:
     def publish(self, revision: int, events: Sequence[Event]) -> None:
         """Deliver the events of one revision immediately."""
         self.collect(revision, events)
+        self.drain()
+
+    def drain(self) -> None:
+        """Deliver all collected events, however many steps that takes."""
         self.flush()
         while self._is_sending:
             self._send_some()
@@ -349,9 +353,7 @@ class WatchHub:
     def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes], fan_out: int) -> None:
         size = sum(map(len, fields))
         pending = self._pending.get(group)
-        if pending is not None and (
-            pending.size + size > PENDING_BYTES_MAX or len(pending.fields) >= PENDING_EVENTS_MAX
-        ):
+        if pending is not None and self._is_full(pending, size):
             self._close_group(group)
             pending = None
         if pending is None:
@@ -361,6 +363,12 @@ class WatchHub:
             pending.revision = revision
             pending.fields += fields
             pending.size += size
+
+    def _is_full(self, pending: _PendingEvents, more_bytes: int) -> bool:
+        if pending.size + more_bytes > PENDING_BYTES_MAX:
+            return True
+        # Small batches could refill the outbox faster than it drains, and other groups would wait for ever.
+        return len(pending.fields) >= PENDING_EVENTS_MAX and not self._is_sending
 
     def flush_due(self, now: float) -> float:
         """Deliver the collected events of the groups whose pauses have ended. Return when the next is due.

@@ -129,6 +129,16 @@ def test_a_watcher_does_not_wait_for_the_crowd_of_another_key(bench):
     assert bench.batches[crowd] == [1, 1]
 
 
+def test_full_batches_of_a_crowd_do_not_keep_another_watcher_waiting(bench):
+    bench.watch(b"a", 4000)
+    waiter = bench.watch(b"lock")
+    bench.put(b"a", b"lock")
+    for _ in range(10):
+        bench.put(*[b"a"] * 30)
+        bench.wait(0.002)
+    assert bench.batches[waiter] == [1]
+
+
 def test_progress_creation_and_cancellation_do_not_wait_for_a_pause(bench):
     watcher = bench.watch(b"a", 100)
     bench.put(b"a", b"a")
