@@ -78,7 +78,7 @@ class LeaseExpiry:
         is_confirmed = member.quorum_contact.is_recent()
         blocked_s = 0.0 if is_confirmed or self._was_confirmed else now - self._checked_before
         self._was_confirmed = is_confirmed
-        lessor.stalls.check(now, now + self._interval_s, blocked_s)
+        lessor.stalls.check(now, now + self._interval_s, blocked_s, continues=member.skipped_ticks > 1)
         has_checkpoints = self._checkpoints_leases and lessor.has_checkpoints_due(now)
         if lessor.may_have_expired(now) or lessor.unqueued or has_checkpoints:
             self._job.wake()

@@ -267,8 +267,7 @@ class BackgroundTasks:
             backend.flush(self._flushed)
 
     def _flushed(self, _error: Exception | None) -> None:
-        if self._member.inbox.requests:  # they may have waited for the flush
-            self._member.wakeup.wake()
+        self._member.wakeup.wake()  # writes may have waited for the flush
 
 
 def _housekeeping_interval_s(config: Config, limits: Limits) -> float:

@@ -100,6 +100,7 @@ class Member:
         is_stopped: whether the member has stopped. Its WAL and backend may then be closed at any time.
         leader_found_at: when the current leader became known, on this member's clock.
         on_failure: called with the fatal error that stops the member, or with `PermanentlyRemoved`.
+        skipped_ticks: the ticks that Raft has missed during the save in progress.
         state: the replicated state. Installing a snapshot replaces it, so do not keep a reference.
     """
 
@@ -139,6 +140,7 @@ class Member:
         )
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self.leader_found_at: float | None = None
+        self.skipped_ticks = 0
         self.is_stopped = False
         self._has_failed = False
         self.is_short_of_disk = False

@@ -111,7 +111,6 @@ class RaftLoop:
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
         self._saving_since = 0.0
-        self._skipped_ticks = 0  # during the save in progress
         self._held_messages: Sequence[Message] = ()
         self.on_turn_end: Callable[[], None] = lambda: None
         member.wakeup.listen(partial(call_soon, self._run_turn))
@@ -141,7 +140,7 @@ class RaftLoop:
         ):
             return  # drop it; the leader will resend the entries
         elif (
-            self._skipped_ticks > self._election_ticks
+            member.skipped_ticks > self._election_ticks
             and kind is MessageType.HEARTBEAT
             and message.from_ == node.leader
         ):
@@ -209,7 +208,7 @@ class RaftLoop:
         if self._lost.terms:
             self._lost.check()
         if self._forwarded.held:
-            self._forwarded.expire()
+            self._forwarded.release()  # a slow save has no turns, and slowed proposals would expire
         member.reads.expire(now)
         if (context := member.reads.retry(now)) is not None:
             node.read_index(context)
@@ -228,7 +227,7 @@ class RaftLoop:
         silence for a failure. A leader that stalls alone is still replaced, because the others keep ticking.
         """
         member = self._member
-        self._skipped_ticks += 1
+        member.skipped_ticks += 1
         self._request_read_index(member.reads.next_round(now))  # only a round can time out
         if not member.is_leader:
             # A change of leader is reported by the next `Ready`. Keep-alives would wait for it until their
@@ -267,7 +266,12 @@ class RaftLoop:
             self._extra_ticks = int(extra_s / self._tick_s)
         elif self._held_ticks and not is_holding:
             self._background.repair.stalls.end_flush()
-        self._held_ticks = self._held_ticks + 1 if is_holding else 0
+        # While the log stalls too, only the other members can tell whether their disks are better. If they
+        # are, they elect a new leader, so that time does not count towards a hand-over.
+        if not is_holding:
+            self._held_ticks = 0
+        elif self._member.skipped_ticks <= self._election_ticks // 2:
+            self._held_ticks += 1
         self._check_stall(committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER)
         self._watches_flush = self._is_overloaded or is_same_flush or not state.damage.is_healthy
 
@@ -367,7 +371,7 @@ class RaftLoop:
     def _saved(self, failure: Exception | None) -> None:
         """Continue after an asynchronous save has finished."""
         ready, self._saving = self._saving, None
-        self._skipped_ticks = 0
+        self._member.skipped_ticks = 0
         self._member.wakeup.is_saving = False
         assert ready is not None, "no save was in progress"
         if failure is not None:

@@ -20,22 +20,26 @@ class Stalls:
 
     def __init__(self) -> None:
         self._total_s = 0.0
+        self._current_s = 0.0  # the length so far of the stall that the last check has recorded
         self._due_at = float("inf")
         # The stalls that were longer than every later stall, oldest first. Each item is (total stall time
         # when the stall ended, length of the stall).
         self._longest: list[tuple[float, float]] = []
 
-    def check(self, now: float, next_at: float, blocked_s: float = 0.0) -> None:
+    def check(self, now: float, next_at: float, blocked_s: float = 0.0, *, continues: bool = False) -> None:
         """Record a stall if this check is late. The next check is due at `next_at`.
 
         Args:
             blocked_s: how long renewals were blocked since the last check while the process kept running.
+            continues: whether the stall has the same cause as one that the last check has recorded.
         """
         stall_s = max(self._overdue_s(now), blocked_s)
         self._due_at = next_at
+        self._current_s = self._current_s + stall_s if continues else stall_s
         if not stall_s:
             return
         self._total_s += stall_s
+        stall_s = self._current_s
         longest = self._longest
         while longest and (longest[-1][1] <= stall_s or len(longest) >= _LONGEST_MAX):
             stall_s = max(stall_s, longest.pop()[1])

@@ -15,7 +15,7 @@ from etcdpy.server.loop import raft_loop
 from etcdpy.server.report.status import STALLED
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend.errors import VolumeFull
-from tests.server.three_members import TICK_S, ThreeMembers
+from tests.server.three_members import TICK_S, ThreeMembers, disk
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
@@ -87,6 +87,45 @@ def test_writes_wait_before_the_next_tick(cluster, is_forwarded, accepted):
             cluster.pass_time(0.01)
         assert accepted <= len(results) <= accepted + 2
     assert_all_succeed(cluster, results)
+
+
+def fill_backlog(cluster, leader):
+    cluster.run_for(TICK_S)
+    cluster.propose(leader, "put", pb.PutRequest(key=b"large", value=bytes(20 * VALUE_BYTES)))
+
+
+def start_slow_saves(cluster, leader):
+    """Make one save take four seconds on all members."""
+    for process in cluster.processes:
+        process.machine.speed = disk(4.0)
+    leader.run_pending(leader.member.propose_empty)
+    cluster.pass_time(0.05)
+    for process in cluster.processes:
+        process.machine.speed = disk(0.0)
+
+
+def test_a_slowed_write_is_not_dropped_during_a_slow_save(cluster):
+    leader = cluster.elect()
+    follower = cluster.others(leader)[0]
+    results = []
+    with stalled_flush(cluster, leader):
+        fill_backlog(cluster, leader)
+        follower.run_pending(follower.propose, "put", pb.PutRequest(key=b"key"), results.append)
+        start_slow_saves(cluster, leader)
+        cluster.run_for(0.5)
+    cluster.run_until(lambda: results)
+    assert results[0].error is None
+
+
+def test_a_flush_that_stalls_with_all_logs_causes_no_election(cluster):
+    leader = cluster.elect()
+    term = leader.node.term
+    with stalled_flush(cluster, leader):
+        fill_backlog(cluster, leader)
+        start_slow_saves(cluster, leader)
+        cluster.run_for(3.8)
+    cluster.run_for(3)
+    assert leader.node.term == term
 
 
 def test_a_follower_limits_the_bytes_that_it_has_not_applied(cluster, monkeypatch):

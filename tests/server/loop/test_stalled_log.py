@@ -38,7 +38,7 @@ def stall(cluster, processes, seconds):
         process.machine.speed = disk(0.0)
 
 
-@pytest.mark.parametrize("seconds", [0.5, 3, 15])
+@pytest.mark.parametrize("seconds", [0.5, 3, 3 * TTL])
 def test_a_stall_of_all_disks_causes_no_election_and_ends_no_lease(cluster, seconds):
     leader = cluster.leader()
     term = leader.node.term
@@ -47,6 +47,8 @@ def test_a_stall_of_all_disks_causes_no_election_and_ends_no_lease(cluster, seco
     cluster.propose(leader, "put", pb.PutRequest(key=b"after"))
     assert [process.node.term for process in cluster.processes] == [term] * 3
     assert leader.member.state.lessor.lookup(LEASE) is not None
+    cluster.run_for(TTL)
+    assert leader.member.state.lessor.lookup(LEASE) is None
 
 
 def test_a_leader_whose_log_hangs_is_replaced(cluster):
