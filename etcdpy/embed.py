@@ -72,6 +72,7 @@ from etcdpy.server.startup.advice import with_archive, with_database_reminder, w
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.state.auth import AuthError, CorruptAuth
+from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.cluster.urls import parse_urls
@@ -548,7 +549,7 @@ async def _check_first_start(config: Config, log: Logger, root_password: str) ->
         bootstrap.check_no_database(where, _databases_before_start(config, log))
     config.create_tokens()
     if not (config.is_joining or config.join):
-        root_user.check_password(config, root_password)
+        _check_root_password(config, root_password)
     # A generated certificate names the listen addresses and is kept, so the addresses are checked first.
     await check_listen_urls(config)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls)
@@ -556,6 +557,14 @@ async def _check_first_start(config: Config, log: Logger, root_password: str) ->
         from etcdpy.api.rpc.port.tls import ServerTls  # imports `cryptography`
 
         ServerTls(config, Logger.silent())  # the listeners log the warnings
+
+
+def _check_root_password(config: Config, password: str) -> None:
+    """Raise ConfigError or StartFailed if a new cluster could not get its root user."""
+    if config.root_password_error:
+        raise ConfigError(config.root_password_error)
+    if len(password.encode()) > PASSWORD_BYTES_MAX:
+        raise StartFailed(f"the root password is longer than {PASSWORD_BYTES_MAX} bytes; use a shorter one")
 
 
 def _audit(config: Config, log: Logger) -> Audit | None:
@@ -595,7 +604,7 @@ async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password:
 
         place = await find_place(config, log, tls, root_password)
         if isinstance(place, Found):
-            root_user.check_password(config, root_password)
+            _check_root_password(config, root_password)
         settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
         if settings.is_joining and is_founder(config, place.cluster.local.id):
             root_user.mark_pending(config)  # the other founders were faster, but may not have finished

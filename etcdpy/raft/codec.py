@@ -52,19 +52,18 @@ def encode_entries(entries: Iterable[Entry]) -> int:
     """Fill in `encoded` for the entries that lack it. Return the total encoded size of all entries."""
     size = 0
     for entry in entries:
-        size += len(encode_entry(entry))
+        if not entry.encoded:
+            term = encode_varint(entry.term)
+            head = b"\x08%b\x10%b\x18%b" % (_BYTES[entry.type], term, encode_varint(entry.index))
+            data = entry.data
+            entry.encoded = b"%b\x22%b%b" % (head, encode_varint(len(data)), data) if data else head
+        size += len(entry.encoded)
     return size
 
 
 def encode_entry(entry: Entry) -> bytes:
     if not entry.encoded:
-        head = b"\x08%b\x10%b\x18%b" % (
-            _BYTES[entry.type],
-            encode_varint(entry.term),
-            encode_varint(entry.index),
-        )
-        data = entry.data
-        entry.encoded = b"%b\x22%b%b" % (head, encode_varint(len(data)), data) if data else head
+        encode_entries((entry,))
     return entry.encoded
 
 

@@ -132,7 +132,7 @@ async def _of_call(method: str, request: bytes) -> CallPath:
     async with _quiet_member() as server:
         with grpc.insecure_channel(server.client_urls[0].removeprefix("http://")) as channel:
             send = channel.unary_unary(method)
-            for _ in range(100):  # fill the caches, and let the server measure that the disk is fast
+            for _ in range(100):  # fill the caches
                 await loop.run_in_executor(None, send, request)
             paths = []
             for _ in range(REPETITIONS):
@@ -148,7 +148,7 @@ async def _quiet_member() -> AsyncIterator[embed.Server]:
     with tempfile.TemporaryDirectory() as directory:
         config = Config.for_test(Path(directory))
         config.heartbeat_interval_ms, config.election_timeout_ms = 60_000, 600_000
-        # The log is written on the event loop only while the disk is fast, which a busy machine's is not.
+        # With syncs, a busy machine would write the log in another thread.
         config.unsafe_no_fsync = True
         async with embed.member(config) as server:
             yield server

@@ -19,7 +19,6 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.errors import ServerError
 from etcdpy.state.auth import AuthError
-from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
@@ -43,14 +42,6 @@ REVISION_CREATED = 3
 REVISION_UNUSED = 1
 PENDING_NAME = "root-user-pending"
 ONLY_NEW_CLUSTERS = "ignored an error in the root password settings, because the cluster already exists"
-
-
-def check_password(config: Config, password: str) -> None:
-    """Raise ConfigError if a new cluster could not get its root user."""
-    if config.root_password_error:
-        raise ConfigError(config.root_password_error)
-    if len(password.encode()) > PASSWORD_BYTES_MAX:
-        raise ConfigError(f"the root password is longer than {PASSWORD_BYTES_MAX} bytes; use a shorter one")
 
 
 def prepare(config: Config, log: Logger, *, creates_cluster: bool) -> None:

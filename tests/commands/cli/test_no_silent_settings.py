@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
@@ -111,6 +112,11 @@ def test_interrupted_first_start_ends_with_authentication(tmp_path):
         (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
         with pytest.raises(embed.StartFailed):
             await start_once(config, initial_root_password="too long for bcrypt" * 4)
+        with (
+            patch.object(embed.Server, "_create_root_user", side_effect=InterruptedError),
+            pytest.raises(InterruptedError),
+        ):
+            await start_once(config, initial_root_password="secret")
         with pytest.raises(embed.ConfigError):
             await start_once(config, root_password_error="no password")
         needs_login, _ = await start_once(config, initial_root_password="secret")
