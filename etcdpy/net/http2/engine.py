@@ -722,7 +722,7 @@ class Engine:
             elif payload != _KEEPALIVE_PING:
                 self._count_waste()
             return
-        self.sender.write_control(frames.encode_ping(payload, ack=True))
+        self.sender.acknowledge_ping(payload)
         has_sent, self.sender.has_sent_since_ping = self.sender.has_sent_since_ping, False
         self._pings.count(self.received_at, has_sent=has_sent, has_streams=bool(self._streams))
         if not has_sent:

@@ -28,6 +28,7 @@ A chunk covers several frames, so that few frames span two chunks, and still fit
 """
 
 BYTES_UNLIMITED: Final = 1 << 61
+_SMALL_WINDOW_BYTES: Final = 1 << 20
 _FEW_PARTS: Final = 4
 _PART_OVERHEAD_BYTES: Final = 48
 
@@ -154,6 +155,8 @@ class Sender:
         """Maximum DATA size for the fast path, or -1 while an HPACK table size update is pending."""
         self.has_sent_since_ping = False
         """Whether HEADERS or DATA were sent since the peer's last PING."""
+        self._ping_ack = b""
+        """The frame that ends the next write, if any."""
         self.is_paused = False
 
     # The state of the connection.
@@ -179,7 +182,7 @@ class Sender:
         """Whether `data_to_send` would return any bytes."""
         if self.is_paused:
             return False
-        return bool(self.output) or bool(self._ready and self.send_window > 0)
+        return bool(self.output) or bool(self._ping_ack) or bool(self._ready and self.send_window > 0)
 
     @property
     def is_starved(self) -> bool:
@@ -326,6 +329,7 @@ class Sender:
         stream_ids = list(self.streams)
         for stream in self.streams.values():
             self._drop_queue(stream)
+        self._ping_ack = b""
         self.streams.clear()
         self._ready.clear()
         for stream_id in stream_ids:
@@ -353,6 +357,8 @@ class Sender:
             return b""
         if self._ready:
             self._write_queued_data(queued_bytes_max)
+        if self._ping_ack:
+            self._write_ping_ack()
         output = self.output
         if not output:
             return b""
@@ -407,6 +413,22 @@ class Sender:
     def write_control(self, frame: bytes) -> None:
         self.output.append(frame)
         self.control_bytes += len(frame)
+
+    def acknowledge_ping(self, payload: bytes) -> None:
+        """Acknowledge a PING in the next write. While data waits for a small window, do so after that data.
+
+        Go's gRPC client sizes its windows by the bytes that arrive before this acknowledgement. If it
+        overtook them, a busy client could keep a window of 120 KiB, and its watches would lag by seconds.
+        """
+        self._write_ping_ack()
+        self._ping_ack = frames.encode_ping(payload, ack=True)
+        if not self.queued_bytes or self.peer_window_initial >= _SMALL_WINDOW_BYTES:
+            self._write_ping_ack()
+
+    def _write_ping_ack(self) -> None:
+        if self._ping_ack:
+            self.write_control(self._ping_ack)
+            self._ping_ack = b""
 
     def _write_headers(self, stream_id: int, headers: PreparedHeaders | HeaderList, end_stream: bool) -> None:
         """Write HEADERS, plus CONTINUATION if the block exceeds the peer's frame size (section 4.3)."""

@@ -44,3 +44,17 @@ def test_queued_parts_count_once_and_until_their_last_stream_has_ended():
     client.send(window_update(3, 1 << 20), window_update(7, 1 << 20))
     client.read_all()
     assert (memory.used, memory.holds(large)) == (0, False)
+
+
+def test_a_ping_is_acknowledged_at_once_but_after_the_data_of_a_small_window():
+    client = Client()
+    client.send(settings((4, 0)), request(1, end=True))
+    sender = client.engine.sender
+    sender.send_data(1, bytes(1000))
+    ping = wire.frame(wire.PING, payload=bytes(8))
+    assert [frame.kind for frame in client.send(ping, window_update(1, 100))] == [wire.DATA, wire.PING]
+    assert [frame.kind for frame in client.send(ping, ping)] == [wire.PING, wire.PING]
+    sender.acknowledge_ping(bytes(8))
+    assert sender.has_output
+    client.engine.connection_lost()
+    assert not sender.has_output
