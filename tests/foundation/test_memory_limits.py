@@ -63,7 +63,10 @@ print(values.CACHE_BYTES, range_cache.CACHE_BYTES_MAX, LOG_BYTES_MAX, LOG_BYTES_
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux" or memory.memory_bytes() < 1536 * MIB, reason="sets `ulimit -d`")
+@pytest.mark.skipif(
+    sys.platform != "linux" or memory.memory_bytes() < 1536 * MIB,
+    reason="needs Linux, and enough memory to set `ulimit -d` to 1.5 GiB",
+)
 @pytest.mark.parametrize(
     ("limit_mib", "sizes_mib"), [(120, [4, 2, 4, 4]), (576, [34, 17, 34, 130]), (1536, [64, 32, 64, 256])]
 )

@@ -20,7 +20,7 @@ class Stalls:
 
     def __init__(self) -> None:
         self._total_s = 0.0
-        self._current_s = 0.0  # the length so far of the stall that the last check has recorded
+        self._current_s = 0.0  # the length of the current stall, up to the last check
         self._due_at = float("inf")
         # The stalls that were longer than every later stall, oldest first. Each item is (total stall time
         # when the stall ended, length of the stall).
