@@ -30,7 +30,7 @@ from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
 PAGE = (ROOT / "docs/operate/undelete.md").read_text()
-BACKUP_PAGE = (ROOT / "deploy/kubeadm/README.md").read_text()
+KUBEADM_PAGE = (ROOT / "deploy/kubeadm/README.md").read_text()
 SECONDS_MAX = 600
 CTR = """
 ctr() (
@@ -160,7 +160,7 @@ class Node(contextlib.ExitStack):
             answer: is typed on a terminal. Without one, there is no terminal.
             interrupt_if: a condition at which the commands get SIGINT.
         """
-        script = self.moved(CTR + blocks("Get the tools")[0] + commands)
+        script = self.moved(CTR + blocks("Get the tools", KUBEADM_PAGE)[0] + commands)
         assert "10.0.0." not in script
         with contextlib.ExitStack() as stack:
             keyboard, terminal = pty.openpty()
@@ -192,6 +192,6 @@ class Node(contextlib.ExitStack):
         patiently(lambda: self.paste(commands) is not None)
 
     def turn_on_backup(self):
-        patch, check = blocks("Turn on the backup", BACKUP_PAGE)
+        patch, check = blocks("Turn on the backup", KUBEADM_PAGE)
         self.paste(patch)
         self.repeat(check)

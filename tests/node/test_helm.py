@@ -17,9 +17,8 @@ pytestmark = [
 PAGE = "deploy/helm/README.md"
 _, INSTALL = blocks(PAGE, "Install")
 PUT, FETCH, LOG_IN = blocks(PAGE, "Connect")
-FUNCTIONS, UPGRADE = blocks(PAGE, "Upgrade")
+FUNCTIONS, UPGRADE, ROLL = blocks(PAGE, "Upgrade")
 DOCTOR, RECOVER = blocks(PAGE, "Disaster recovery")
-ROLL = blocks("deploy/README.md", "Roll out a change")[-1]
 RELEASE_0_6_0 = "a6e5b428"
 AUTH = "auth.existingSecret=root"
 NO_POD_IS_READY = f"! {KUBECTL} get pods | grep 1/1"

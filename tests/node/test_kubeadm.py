@@ -11,7 +11,6 @@ pytestmark = [
     pytest.mark.usefixtures("namespace"),
 ]
 PAGE = "deploy/kubeadm/README.md"
-TOOLS_PAGE = "docs/operate/undelete.md"
 MARK = "kubectl -n etcd create configmap"
 
 
@@ -38,7 +37,7 @@ def test_member_goes_back_to_etcd_and_is_converted(node):
 
 
 def test_control_plane_returns_from_its_backup(node):
-    tools = with_registry(*blocks(TOOLS_PAGE, "Get the tools"))
+    tools = with_registry(*blocks(PAGE, "Get the tools"))
     patch, check_backup = blocks(PAGE, "Turn on the backup")
     stop, sources, recover, _, check = blocks(PAGE, "Disaster recovery")
     node.paste("mkdir -p /mnt/etcd-backup && cp -r deploy/kubeadm/patches /etc/kubernetes")

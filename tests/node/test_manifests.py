@@ -20,7 +20,8 @@ helm template etcd deploy/helm/etcdpy -n etcd --show-only=templates/secrets.yaml
 
 
 def test_manifest_is_rolled_out_over_that_of_a_release(node):
-    hold, change, roll = blocks("deploy/README.md", "Roll out a change")
+    hold, change = blocks("deploy/README.md", "Roll out a change")
+    roll = blocks("deploy/helm/README.md", "Upgrade")[-1]
     node.paste(PREPARE)
     node.paste(f"kubectl apply -f {node.check_out(RELEASE_0_1_0)}/deploy/kubernetes/etcd.yaml && {STATUS}")
     node.paste(blocks("deploy/README.md", "Add or remove a pod")[0])

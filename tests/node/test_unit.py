@@ -1,4 +1,4 @@
-"""The unit under a real systemd, with the commands of deploy/README.md."""
+"""The unit under a real systemd, with the commands of docs/operate/cluster.md."""
 
 import re
 import time
@@ -6,11 +6,11 @@ import time
 import pytest
 
 from tests.manual.page import ROOT
+from tests.node.rig import blocks
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(2400)]
-SECTION = (ROOT / "deploy/README.md").read_text().split("## As a systemd service")[1].split("\n## ")[0]
-INSTALL, MAKE_DIRECTORY = re.findall(r"(?m)(?:^    .*\n)+", SECTION)
+INSTALL, MAKE_DIRECTORY = blocks("docs/operate/cluster.md", "Run it under systemd")
 (LOGROTATE,) = re.findall(r"```text\n(/var/log/etcdpy[^`]+)", (ROOT / "docs/operate/undo.md").read_text())
 AUDIT_LOG = "/var/log/etcdpy/audit.log"
 ARCHIVE = "file:///mnt/backup/etcdpy"
