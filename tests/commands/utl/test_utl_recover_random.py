@@ -98,7 +98,8 @@ def damaged_copy(utl, source, rng):
     """Return a damaged copy of a directory or an archive, and the keys that can still be read from it."""
     target = copy(path_of(source), utl.directory / "damaged" / path_of(source).name)
     if isinstance(source, str):
-        path = rng.choice(sorted(target.glob("*/*/[0-9]*")))
+        # A member that was paused or killed during an upload can leave an empty file.
+        path = rng.choice([file for file in sorted(target.glob("*/*/[0-9]*")) if file.stat().st_size])
         overwrite(path, rng.randrange(path.stat().st_size), b"damage")
         if rng.random() < 0.3:
             path.unlink()
