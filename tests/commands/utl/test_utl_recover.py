@@ -162,6 +162,16 @@ def test_forced_member_conflicts_with_the_archive(scene, utl):
     assert recover(utl, data, scene.archive, scene.key).fields["code"] == "conflict"
 
 
+def test_forced_member_whose_log_has_lost_the_forced_entries_is_undecided(scene, utl):
+    data = copy(scene.lagging, utl.directory / "data")
+    salvaging.serve(data, force_new_cluster=True)
+    salvaging.apply(data, [put(b"forced", b"forced")])
+    shutil.copy(segment(scene.lagging), segment(data))
+    refused = recover(utl, data, scene.archive, scene.key)
+    assert "too damaged to tell which writes it has" in refused.fields["reason"]
+    assert b"forced" in recover(utl, data).keys
+
+
 @pytest.mark.parametrize("part", ["record", "index", "database", "log"])
 def test_damaged_directory_wins_alone_or_if_its_log_continues_an_intact_one(scene, utl, part):
     data = continued(scene, utl, [put(b"last", b"last")])

@@ -64,7 +64,8 @@ class ArchiveSource(Source):
         damage = ""
         try:
             base = timeline.choose().base
-            if base.recipients and self._moment == Moment():
+            may_be_chosen = options.text("choose") in ("", name)
+            if base.recipients and may_be_chosen and self._moment == Moment():
                 timeline.archive.identities.check(base.name, base.recipients)
         except NotRestorableError as error:
             damage = str(next(iter(timeline.problems.values()), error)).partition("\n")[0]

@@ -129,7 +129,7 @@ class DirectorySource(Source):
             entries=entries,
             committed=max(tail.committed, head.applied or 0),
             damage=self._log_damage or self._database_damage,
-            is_end_unknown=bool(self._log_damage) and head.applied is None,
+            is_end_unknown=bool(self._log_damage) if head.applied is None else _may_hide_force(tail, head),
             has_disagreement=(layout.snap_dir / DISAGREEMENT_NAME).exists(),
         )
         has_data = facts.has_data or facts.history_id
@@ -267,6 +267,18 @@ class DirectorySource(Source):
             if index <= tail.committed or one.term >= head.term
         }
         return kept | {head.applied: Fingerprint(head.term)}
+
+
+def _may_hide_force(tail: member_log.Tail, head: _Head) -> bool:
+    """Return whether the lost end of a log may have removed members, as `--force-new-cluster` does.
+
+    The database's last entry could then have the term and index of a different entry in another source.
+    """
+    if max(tail.entries, default=0) >= (head.applied or 0):
+        return False
+    stored = dict(head.small_rows.get(Bucket.MEMBERS, ()))
+    others = {member.id for member in tail.members} - {tail.identity.member_id}
+    return any(format_id(member_id).encode() not in stored for member_id in others)
 
 
 def _stored_record(head: _Head) -> MemberRecord | None:

@@ -84,7 +84,7 @@ class Facts:
         unbroken_from: despite the damage, the log has every entry from this index to `last_index`; or 0.
         continued_by: the directories whose logs provably continue this snapshot.
         is_verified: whether all of its data was checked for damage.
-        is_end_unknown: whether it may have data from after `last_index`.
+        is_end_unknown: whether it may have data that `entries` do not describe.
         is_unused: whether it is a member that has never received a request or a snapshot.
         has_disagreement: whether the member has recorded that its data differs from another member's.
     """
