@@ -3,7 +3,7 @@
 # docker-compose.yml. It takes the continuous backup, a snapshot, or the best of all volumes and backups:
 #
 #   sh deploy/compose/restore.sh [--timeline=ID] [--identity=FILE] [--time=TIME] ...
-#   sh deploy/compose/restore.sh --snapshot=FILE [--bump-revision=N] [--skip-hash-check]
+#   sh deploy/compose/restore.sh --snapshot=FILE [--bump-revision=N] [--skip-hash-check] [--without=archive]
 #   sh deploy/compose/restore.sh --recover [--choose=SOURCE] [--without=MEMBER|archive] [--snapshot=FILE] ...
 #
 # `etcdpyutl recover --in-place` exchanges the data of one member as soon as it is built. But the login has to be
@@ -39,7 +39,7 @@ for argument; do
             "or --recover with --choose=SOURCE, --without=MEMBER, --without=archive or --allow-missing-log" ;;
     esac
 done
-[ -z "$without" ] || [ -n "$recovers" ] || fail "--without needs --recover"
+[ -z "$without" ] || [ -n "$recovers$snapshot" ] || fail "--without needs --recover or --snapshot"
 [ -z "$keys" ] || [ -z "$snapshot" ] || fail "--identity and --snapshot cannot be combined"
 [ -z "$keys" ] || set -- "$@" --identity=/dev/stdin
 
@@ -65,8 +65,9 @@ volume_of() {
         END { print found }'
 }
 
+stop_first="the cluster is running, and its clients' next writes would be lost. First: docker compose stop"
 running=$(docker compose ps --quiet)
-[ -z "$running" ] || fail "the cluster is running, and its clients' next writes would be lost. First: docker compose stop"
+[ -z "$running" ] || fail "$stop_first"
 export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has already printed its warning
 config=$(docker compose config)
 members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCD_NAME: //p')
@@ -98,7 +99,10 @@ done
 
 IFS='
 '
-failed="the trial restore failed, and nothing was deleted. If you have to choose, give this script --choose or --timeline"
+unfinished="stopped halfway. Run this again before you start the members"
+state="nothing was deleted"
+[ -z "$renamed" ] || state="an earlier run $unfinished"
+failed="the trial restore failed, and $state. If you have to choose, give this script --choose or --timeline"
 print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
     --env "CHECKS_LOGIN=$checks_login" --env "IS_SNAPSHOT=${snapshot:+yes}" --env "RECOVERS=$recovers" \
     --env "REPLACED=$replaced" --env "WITHOUT=$without" m1 sh -ec '
@@ -112,6 +116,14 @@ print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
         : "${ETCD_BACKUP_URL:?is not in backup.env}"
         set -- "$@" "$archive" "--choose=$archive"
         takes_archive=yes
+    elif [ "$archive" != none ]; then
+        # If the volumes are lost, only the archive shows which revisions clients have seen.
+        if etcdpyutl backup list "$archive" --retry-timeout=30s </dev/null >/dev/null; then
+            set -- "$@" "$archive" --choose=/dev/stdin
+        else
+            echo "Warning: continuing without the archive. If clients may have seen a higher revision than the" \
+                "new one, run this again with a larger --bump-revision" >&2
+        fi
     fi
 
     rm -rf member.trial
@@ -142,10 +154,16 @@ print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
     mv member.trial/member/* member.restored
     sync member.restored .' restore "$@" || fail "$failed"
 
+# A member may have started during the trial. Other services may run now, because the trial starts those that m1 needs.
+running=$(docker compose ps --quiet $members)
+if [ -n "$running" ]; then
+    [ -n "$renamed" ] || in_volume m1 'rm -r member.restored'
+    fail "$stop_first"
+fi
+
 # m1 gets the restored data last, so that an interrupted run cannot leave two clusters. Just before that, all members
 # are empty, and would bootstrap a cluster. They cannot do so without m1, which does not start while it has the marker.
 marker=recovery-in-progress.building
-unfinished="stopped halfway. Run this again before you start the members"
 in_volume m1 "touch $marker; sync ." || fail "$unfinished"
 for member in $members; do
     in_volume "$member" 'test -e member || exit 0

@@ -146,7 +146,7 @@ def make_plan(options: argparse.Namespace, volumes: dict[str, Json], initial_pod
     # another volume shows that of the same cluster.
     known = {facts["cluster_id"] for pod, facts in used.items() if revisions[pod]} - {None}
     for pod, facts in used.items():
-        is_covered = revisions[pod] or facts.get("cluster_id") in known or (pod, source) == (target, "volume")
+        is_covered = revisions[pod] or facts.get("cluster_id") in known
         if not is_covered and not options.bump_revision:
             raise Stop(
                 f"the revision of {pod} is unknown. Pass a --bump-revision above every revision that clients "

@@ -12,6 +12,7 @@ import pytest
 from etcdpy.client import Client
 from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
 from etcdpy.storage.backend import Bucket
 from tests.commands.utl.salvaging import append, copy, put
@@ -27,6 +28,7 @@ SNAPSHOT = "--snapshot=backup.db"
 DOCKER = """#!/bin/sh
 case $2 in
     config) printf '  ETCD_NAME: %s\\n  source: volume\\n  target: /var/lib/etcd\\n' m1 m2 m3 ;;
+    ps) [ -z "${STARTS_DURING_TRIAL:-}" ] || [ ! -e m1/member.restored ] || echo container-id ;;
     down) rm -r m1 m2 m3 ;;
     run)
         case $* in *"${FAILING_STEP:-no step}"*) exit 1 ;; esac
@@ -54,10 +56,10 @@ def project(tmp_path):
     return project
 
 
-def write_archive(stage, project, *, has_login=False):
+def write_archive(stage, project, *flags, has_login=False):
     """Write an archive and `backup.db`. The archive is in the volume of m1, which a member allows."""
     url = (project / "m1/archive").as_uri()
-    server = stage.server(f"--backup-url={url}", "--backup-interval=100ms")
+    server = stage.server(f"--backup-url={url}", "--backup-interval=100ms", *flags)
     with Client(server.endpoint, timeout=30) as client:
         client.put("key", "value")
         if has_login:
@@ -174,5 +176,49 @@ def test_interrupted_restore_keeps_the_empty_members_from_bootstrapping(own_stag
     layout = resolve_layout(str(project / "m1"), "")
     assert "stopped halfway" in restore(project, FAILING_STEP="mv member.restored member").stderr
     assert unfinished_recovery(layout)
+    assert "an earlier run stopped halfway" in restore(project, "--revision=999").stderr
     assert restore(project).returncode == 0
     assert not unfinished_recovery(layout)
+
+
+@pytest.mark.slow
+def test_member_that_starts_during_the_trial_keeps_its_data(own_stage, project):  # noqa: F811
+    write_archive(own_stage, project)
+    before = listing(project)
+    assert "the cluster is running" in restore(project, STARTS_DURING_TRIAL="yes").stderr
+    assert listing(project) == before
+
+
+@pytest.mark.slow
+def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):  # noqa: F811
+    server = write_archive(own_stage, project)
+    for member in ("m2", "m3"):
+        shutil.rmtree(project / member)
+        copy(server.data_directory, project / member)
+    append(project / "m2", [put(b"newest", b"write")])
+    done = restore(project)
+    assert re.findall(r"(m\d)-member may be ahead", done.stdout + done.stderr) == ["m2"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, project):  # noqa: F811
+    def restore_without_volumes(*flags):
+        for data in list(project.glob("m?/member*")):
+            shutil.rmtree(data)
+        done = restore(project, *flags, source=SNAPSHOT)
+        assert done.returncode == 0, done.stderr
+        return int(re.search(r"new cluster, at revision (\d+)", done.stdout)[1]), done.stderr
+
+    flags = [f"--backup-recipient={generate_identity()[1]}"] if is_encrypted else []
+    server = write_archive(own_stage, project, *flags)
+    server.start()
+    with Client(server.endpoint, timeout=30) as client:
+        client.put("after", "the snapshot")
+    assert own_stage.ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT)[0] == 0
+    server.stop()
+
+    assert restore_without_volumes()[0] == 1_000_000_003
+    assert restore_without_volumes("--without=archive")[0] == 1_000_000_002
+    shutil.rmtree(project / "m1/archive")
+    assert "continuing without the archive" in restore_without_volumes()[1]

@@ -70,11 +70,12 @@ def test_doubt_needs_a_choice(tmp_path, facts, reason):
     assert "--name=etcd-1" in space.builds[0]
 
 
-def test_unknown_revision_of_another_cluster_needs_a_bump(tmp_path):
+@pytest.mark.parametrize("chosen", ["etcd-0", "etcd-1"])
+def test_unknown_revision_of_another_cluster_needs_a_bump(tmp_path, chosen):
     space = FakeNamespace(tmp_path, {}, {"condition": "damaged", "cluster_id": "other", "revision_max": None})
     with pytest.raises(Stop, match="revision of etcd-1 is unknown"):
-        space.recover("--volume=etcd-0")
-    space.recover("--volume=etcd-0", "--bump-revision=7")
+        space.recover(f"--volume={chosen}")
+    space.recover(f"--volume={chosen}", "--bump-revision=7")
     assert "--bump-revision=7" in space.builds[0]
 
 
