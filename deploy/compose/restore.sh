@@ -40,7 +40,8 @@ for argument; do
     esac
 done
 [ -z "$without" ] || [ -n "$recovers$snapshot" ] || fail "--without needs --recover or --snapshot"
-[ -z "$keys" ] || [ -z "$snapshot" ] || fail "--identity and --snapshot cannot be combined"
+[ -z "$keys" ] || [ -z "$snapshot" ] || fail "--identity and --snapshot cannot be combined. A snapshot needs no key." \
+    "With --recover, pass --without=archive or the --choose of another source, or leave out the snapshot"
 [ -z "$keys" ] || set -- "$@" --identity=/dev/stdin
 
 # The private keys or the snapshot reach the container on its standard input, so that they are never stored there.
@@ -102,7 +103,11 @@ IFS='
 unfinished="stopped halfway. Run this again before you start the members"
 state="nothing was deleted"
 [ -z "$renamed" ] || state="an earlier run $unfinished"
-failed="the trial restore failed, and $state. If you have to choose, give this script --choose or --timeline"
+advice="If you have to choose, give this script --choose or --timeline"
+if [ -n "$snapshot" ] && [ -z "$recovers" ]; then
+    advice="If the archive cannot be read, pass --without=archive, and a --bump-revision above every revision that clients have seen"
+fi
+failed="the trial restore failed, and $state. $advice"
 print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
     --env "CHECKS_LOGIN=$checks_login" --env "IS_SNAPSHOT=${snapshot:+yes}" --env "RECOVERS=$recovers" \
     --env "REPLACED=$replaced" --env "WITHOUT=$without" m1 sh -ec '
@@ -118,11 +123,11 @@ print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
         takes_archive=yes
     elif [ "$archive" != none ]; then
         # If the volumes are lost, only the archive shows which revisions clients have seen.
-        if etcdpyutl backup list "$archive" --retry-timeout=30s </dev/null >/dev/null; then
-            set -- "$@" "$archive" --choose=/dev/stdin
+        if etcdpyutl recover "$archive" --dry-run --retry-timeout=10s </dev/null 2>&1 | grep "there is no archive" >/dev/null; then
+            echo "Warning: $archive is empty. If clients may have seen a higher revision than the new one," \
+                "run this again with a larger --bump-revision" >&2
         else
-            echo "Warning: continuing without the archive. If clients may have seen a higher revision than the" \
-                "new one, run this again with a larger --bump-revision" >&2
+            set -- "$@" "$archive" --choose=/dev/stdin
         fi
     fi
 

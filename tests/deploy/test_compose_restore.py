@@ -73,9 +73,9 @@ def write_archive(stage, project, *flags, has_login=False):
 
 
 def restore(project, *flags, source="--timeline=latest", **variables):
+    variables.setdefault("ETCD_BACKUP_URL", (project / "m1/archive").as_uri())
     variables |= {
         "PATH": os.pathsep.join([str(project), str(Path(sys.executable).parent), os.environ["PATH"]]),
-        "ETCD_BACKUP_URL": (project / "m1/archive").as_uri(),
         "ETCD_INITIAL_ADVERTISE_PEER_URLS": "http://127.0.0.1:2380",
     }
     command = ["sh", "restore.sh", source, *flags]
@@ -220,5 +220,10 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
 
     assert restore_without_volumes()[0] == 1_000_000_003
     assert restore_without_volumes("--without=archive")[0] == 1_000_000_002
+    for path in list(project.glob("m1/archive/*/*/[0-9]*")):
+        path.unlink()
+    assert restore_without_volumes()[0] == 1_000_000_002
     shutil.rmtree(project / "m1/archive")
-    assert "continuing without the archive" in restore_without_volumes()[1]
+    assert "archive is empty" in restore_without_volumes()[1]
+    refused = restore(project, source=SNAPSHOT, ETCD_BACKUP_URL="unreadable://archive")
+    assert "pass --without=archive" in refused.stderr

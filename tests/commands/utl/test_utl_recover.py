@@ -169,6 +169,7 @@ def test_forced_member_whose_log_has_lost_the_forced_entries_is_undecided(scene,
     shutil.copy(segment(scene.lagging), segment(data))
     refused = recover(utl, data, scene.archive, scene.key)
     assert "too damaged to tell which writes it has" in refused.fields["reason"]
+    assert refused.fields["sources"][0]["condition"] == "damaged"
     assert b"forced" in recover(utl, data).keys
 
 

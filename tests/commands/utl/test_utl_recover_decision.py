@@ -5,7 +5,7 @@ from itertools import permutations
 
 import pytest
 
-from etcdpy.commands.utl.recover.decision import decide
+from etcdpy.commands.utl.recover.decision import covers, decide
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 
 
@@ -114,3 +114,8 @@ def test_decided(case):
 @pytest.mark.parametrize("case", UNDECIDED)
 def test_undecided(case):
     assert {(one.chosen, one.code) for one in decisions(UNDECIDED[case])} == {(None, case.partition(":")[0])}
+
+
+def test_no_log_covers_one_whose_end_is_unknown():
+    assert covers(log("2a 2b 2c"), log("2a 2"))
+    assert not covers(log("2a 2b 2c"), log("2a 2", is_end_unknown=True))

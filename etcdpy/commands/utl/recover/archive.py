@@ -56,7 +56,13 @@ class ArchiveSource(Source):
         self._notes: list[Row] = []
         self._final_members: ClusterState | None = None
         self.choice = TimelineChoice(self._catalog, self._moment, directories, scratch_dir)
-        timeline = self.choice.choose(read_timeline_id(options), replaced)
+        # Beside another choice, the archive only gives revisions and members. It needs no base and no key.
+        may_be_chosen = options.text("choose") in ("", name)
+        timelines = self._catalog.timelines
+        if not may_be_chosen and timelines and all(timeline.is_empty for timeline in timelines):
+            timeline = timelines[-1]
+        else:
+            timeline = self.choice.choose(read_timeline_id(options), replaced)
         self._timeline = timeline
         if options.number("bump-revision") < REVISION_MARGIN // 2:
             for one in self._catalog.timelines:
@@ -64,7 +70,6 @@ class ArchiveSource(Source):
         damage = ""
         try:
             base = timeline.choose().base
-            may_be_chosen = options.text("choose") in ("", name)
             if base.recipients and may_be_chosen and self._moment == Moment():
                 timeline.archive.identities.check(base.name, base.recipients)
         except NotRestorableError as error:

@@ -113,7 +113,7 @@ def are_related(own: Facts, other: Facts) -> bool:
 
 
 def covers(own: Facts, other: Facts) -> bool:
-    return _covers(_compare(own, other))
+    return not other.is_end_unknown and _covers(_compare(own, other))
 
 
 def last_shared_request(own: Facts, other: Facts) -> int:

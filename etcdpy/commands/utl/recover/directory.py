@@ -129,9 +129,12 @@ class DirectorySource(Source):
             entries=entries,
             committed=max(tail.committed, head.applied or 0),
             damage=self._log_damage or self._database_damage,
-            is_end_unknown=bool(self._log_damage) if head.applied is None else _may_hide_force(tail, head),
+            is_end_unknown=bool(self._log_damage) and head.applied is None,
             has_disagreement=(layout.snap_dir / DISAGREEMENT_NAME).exists(),
         )
+        if _may_hide_force(tail, head):
+            damage = facts.damage or "the log has lost its end, which may have removed members"
+            facts = replace(facts, damage=damage, is_end_unknown=True)
         has_data = facts.has_data or facts.history_id
         self.facts = replace(
             facts, pending_writes=facts.writes_after(head.applied or 0), is_unused=not has_data
