@@ -10,6 +10,7 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations.backup import forks
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.documents import encode_document
@@ -17,7 +18,7 @@ from etcdpy.operations.backup.store import open_store
 from tests.commands.ctl.kube_objects import CRD, SYSTEM, VOLUME
 from tests.commands.ctl.test_ctl_kube import RESTORED, KubeScene
 from tests.commands.utl.conftest import Utl
-from tests.operations.backup.histories import history
+from tests.operations.backup.histories import history, history_text
 from tests.operations.backup.rolling_back import QUICK
 from tests.operations.backup.test_rollback_archive import OFTEN, wait_until_archived
 from tests.support.server import Server
@@ -178,6 +179,25 @@ def test_a_forced_member_that_lagged_has_its_own_revisions(scene, tmp_path, is_c
     assert not found["gaps"]
     scene.undo(f"--revert={bad}")
     assert scene.keys == {"a": "good", "own": "new"}
+
+
+def test_the_rest_is_a_gap_once_the_search_for_the_fork_reaches_its_limit(scene, monkeypatch):
+    proven = scene.put(kept="old")
+    scene.put(a="passing", b="passing")
+    last = scene.archived(a=None, b=None, later="new")
+    scene.restore(last)
+    scene.lower_parent_index()
+    monkeypatch.setattr(forks, "LACKING_KEYS_MAX", 3)
+    assert scene.past() == (list(range(last, proven - 1, -1)), [])
+
+    monkeypatch.setattr(forks, "LACKING_KEYS_MAX", 2)
+    left_out = f"revisions {proven + 1} to {last} are left out"
+    assert scene.past() == ([proven], [proven + 1])
+    assert left_out in history_text(scene, scene.source) + scene.errors
+    scene.undo(f"--to-rev={last - 1}", code=1)
+    assert left_out in scene.errors
+    scene.undo(f"--to-rev={proven}")
+    assert scene.keys == {"kept": "old"}
 
 
 def test_an_unreadable_ancestor_is_a_gap(scene):
