@@ -76,7 +76,7 @@ AREAS = {
         [
             *each("server/repair/test_{}.py", f"{REPAIR} repair_arguments"),
             *each("server/agreement/test_{}.py", "copy_decision agreement_arguments"),
-            "commands/utl/test_utl_recover_sources.py",
+            *each("commands/utl/test_utl_{}.py", "recover_sources in_place"),
             *each("operations/backup/test_{}.py", "catalog decision_arguments overlaps"),
         ],
         mutates_arguments=True,

@@ -17,6 +17,7 @@ import pytest
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.recover import recovery
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
 from etcdpy.server.startup.crash_note import CrashNote
@@ -120,6 +121,16 @@ def test_the_data_of_etcd_counts_too(utl, data):
     (utl.directory / "of-etcd").rename(data)
     result = in_place(utl, "file")
     assert (result["name"], result["new_revision"] // BILLION, len(result["fenced_members"])) == ("m1", 2, 3)
+    assert result["warnings"][0].startswith("data is ahead of the choice")
+
+
+def test_another_directory_names_a_member_that_knows_only_its_id(utl, data):
+    copy(data, utl.directory / "other")
+    for path in (data / "member/snap").iterdir():
+        path.unlink()
+    salvaging.replace_in(segment(data), b'"m1"', bytes(4))
+    assert "does not name its member" in refusal(utl, "file")
+    assert in_place(utl, "other")["name"] == "m1"
 
 
 def test_a_running_member_is_refused(utl, data, ports):
@@ -170,11 +181,33 @@ def test_mistakes_change_nothing(utl, data):
     assert "leave out --wal-dir" in refusal(utl, "file", "--wal-dir=log")
     assert "must name a copy" in refusal(utl, "--go-back=member")
     assert "no source" in refusal(utl, "file", "--go-back=member.before")
+    assert "no --dry-run" in refusal(utl, "--go-back=member.before", "--dry-run")
     (utl.directory / "empty").mkdir()
     assert "leave it out of the sources" in refusal(utl, "empty", "file", "--data-dir=empty")
     assert "does not name its member" in refusal(utl, "data", "--data-dir=empty")
     (data / "member/wal").rename(utl.directory / "log")
     assert "pass that flag here too" in refusal(utl, "file")
+
+
+@pytest.mark.parametrize(("file", "text"), [(None, "write data: "), ("some/file", "some/file: ")])
+def test_an_error_names_its_file_or_else_the_directory(utl, data, file, text):
+    with patch.object(recovery, "write_new_member", side_effect=OSError(errno.EIO, "Broken", file)):
+        assert f"{text}broken" in refusal(utl, "file")
+
+
+def test_a_failed_exchange_is_finished_only_with_all_new_files(utl, data):
+    obstacle = data / "member/wal/origin"
+    obstacle.unlink()
+    obstacle.mkdir()
+    done = utl.run("recover", "data", *IN_PLACE)
+    assert (done.code, "Nothing is lost" in done.errors) == (1, True)
+    obstacle.rmdir()
+    staged = data / "etcdpyutl.tmp/member/wal"
+    unmounted = staged.rename(utl.directory / "unmounted")
+    assert "are all volumes mounted?" in refusal(utl)
+    unmounted.rename(staged)
+    utl.run_ok(*shlex.split(done.errors.partition("run: etcdpyutl ")[2]))
+    assert b"last" in salvaging.serve(data).keys
 
 
 class Volumes:

@@ -203,6 +203,8 @@ def test_a_moment_selects_its_timeline_and_later_clusters_are_fenced(machine, ut
     between = datetime.now(UTC).isoformat()
     machine.in_place(machine.url, "--revision=3")
     machine.write("d", timelines=2)
+    parent, child = machine.timelines()
+    assert child.timeline.parent_index < parent.newest().index
     assert recover(utl, machine.url, f"--time={between}").keys == {b"a", b"b", b"c"}
     assert recover(utl, machine.url, "--time=0s").keys == {b"a", b"b", b"d"}
     assert (

@@ -1,5 +1,6 @@
 """The facts that `etcdpyutl recover` reads from small sources and passes to its decision. No cluster runs."""
 
+import json
 import os
 import shutil
 from dataclasses import replace
@@ -16,19 +17,23 @@ from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.format import Anchor, Mark
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_pb2
+from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.raft import codec
 from etcdpy.raft.messages import Entry, EntryType, HardState
+from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.disk.log_writer import snapshot_record
+from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage import wal
 from tests.commands.utl import salvaging
 from tests.commands.utl.outages import recover
 from tests.commands.utl.salvaging import DATABASE, append, copy, delete, put, replace_in, segment
-from tests.operations.backup.archives import SECOND, TIMELINE_ID, History
+from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
 from tests.support.backups import sample_snapshot
 
 HISTORY_ID = 0x77
+CHILD_ID = "00000000000000bb"
 
 
 def shrink_log(data):
@@ -84,6 +89,52 @@ def archive(utl):
     history.base(5)
     history.segment(6, 9, [Mark(index=9, revision=7, time_ns=9 * SECOND)])
     return SimpleNamespace(path=path, url=path.as_uri(), history=history)
+
+
+def archive_of(stopped, utl, *later):
+    """Archive the member's log, and the data of later entries. The base is made up, so it cannot be read."""
+    url = (utl.directory / "archive").as_uri()
+    member = read_member(resolve_layout(str(stopped.data), ""))
+    log = [*(entry.Data for entry in member.entries), *later]
+    terms = [*(entry.Term for entry in member.entries), *[stopped.last.Term] * len(later)]
+    history = History(open_store(url), start={"cluster_id": stopped.identity.cluster_id})
+    history.entries = lambda first, last: [
+        Entry(terms[n - 1], n, data=log[n - 1]) for n in range(first, last + 1)
+    ]
+    history.base(2)
+    history.segment(3, len(log), [Mark(index=len(log), revision=3, time_ns=9 * SECOND)])
+    return SimpleNamespace(url=url, history=history)
+
+
+def add_child(archive, last, **start):
+    """Add a timeline without writes, which continues the archive after the entry `last`."""
+    usual = {"cluster_id": archive.history.timeline.cluster_id, "created_ns": 99 * SECOND}
+    fork = {"parent": TIMELINE_ID, "parent_index": last.Index, "start_index": last.Index}
+    child = History(archive.history.store, CHILD_ID, start=usual | fork | start)
+    add_base(child, Entry(last.Term, last.Index, data=last.Data))
+
+
+def add_base(history, entry):
+    state = replace(base_state(entry.index), term=entry.term, revision=3, anchor=Anchor.of(entry))
+    history.archive.write_base(history.timeline, state, [b"made up"], b"")
+
+
+def add_raft_snapshot(layout, last):
+    stored = raft_pb2.Snapshot(
+        metadata={"index": last.Index, "term": last.Term, "conf_state": {"voters": [1]}}
+    )
+    wal.SnapshotFiles(layout.snap_dir).save(stored)
+    log, _ = wal.Log.open(layout.wal_dir, wal.SnapshotRecord())
+    log.append_snapshot_record(snapshot_record(stored))
+    log.append([], codec.encode_hard_state(HardState(last.Term, 0, last.Index)), sync=True)
+    log.close()
+    shrink_log(layout.data_dir)
+
+
+def preview(utl, *words):
+    done = utl.run("recover", *words, "--dry-run", "-w", "json")
+    assert done.output, done.errors
+    return json.loads(done.output)
 
 
 def decided_facts(utl, *words):
@@ -144,6 +195,7 @@ def test_the_end_is_unknown_only_if_neither_log_nor_database_shows_it(utl, data,
     assert facts.damage
     assert (facts.is_end_unknown, facts.has_disagreement) == (parts == "log database", False)
     assert facts.revision == (None if "database" in parts else 3)
+    assert facts.unbroken_from == (0 if "log" in parts else 1)
 
 
 def test_a_database_that_is_ahead_of_its_log_adds_its_last_entry(stopped, utl, data):
@@ -248,15 +300,7 @@ def test_segments_before_the_compared_entries_are_not_read(tmp_path):
 def test_a_database_before_the_raft_snapshot_is_damage_unless_a_newer_one_was_received(stopped, utl, data):
     layout = resolve_layout(str(data), "")
     last = stopped.last
-    stored = raft_pb2.Snapshot(
-        metadata={"index": last.Index, "term": last.Term, "conf_state": {"voters": [1]}}
-    )
-    wal.SnapshotFiles(layout.snap_dir).save(stored)
-    log, _ = wal.Log.open(layout.wal_dir, wal.SnapshotRecord())
-    log.append_snapshot_record(snapshot_record(stored))
-    log.append([], codec.encode_hard_state(HardState(last.Term, 0, last.Index)), sync=True)
-    log.close()
-    shrink_log(data)
+    add_raft_snapshot(layout, last)
     intact = facts_of(utl, data)
     assert (intact.damage, intact.revision) == ("", 3)
     received = ReceivedDatabases(layout.snap_dir).path(last.Index)
@@ -280,3 +324,122 @@ def test_a_member_that_neither_log_nor_database_names_needs_both_a_name_and_urls
 
 def test_an_intact_source_has_null_as_its_damage(utl, snapshot):
     assert recover(utl, snapshot).fields["sources"][0]["damage"] is None
+
+
+def test_damage_in_an_old_segment_leaves_the_log_after_the_raft_snapshot_usable(stopped, utl, data):
+    layout = resolve_layout(str(data), "")
+    old = segment(data)
+    log, _ = wal.Log.open(layout.wal_dir, wal.SnapshotRecord(), segment_bytes=4096)
+    for index, size in enumerate([5000, 0, 0], stopped.last.Index + 1):
+        entry = Entry(stopped.last.Term, index, data=put(b"c", bytes(size)))
+        log.append([(index, codec.encode_entry(entry))], None, sync=True)
+    log.close()
+    last = read_member(layout).entries[-1]
+    add_raft_snapshot(layout, last)
+    layout.backend.unlink()
+    assert facts_of(utl, data).unbroken_from == 1
+    replace_in(old, b"first value", b"FIRST VALUE")
+    assert facts_of(utl, data).unbroken_from == last.Index + 1
+
+
+def test_an_archive_with_a_gap_is_unbroken_after_it(utl, archive):
+    archive.history.log(12, 15, step=2)
+    facts = facts_of(utl, archive.url)
+    assert (facts.unbroken_from, facts.is_verified) == (12, True)
+
+
+def snapshot_and_lose_database(data):
+    """Return a snapshot whose newest records are all in the member's log."""
+    path = data.parent / "saved"
+    salvaging.apply(data, [put(b"%d" % n, b"") for n in range(10)], snapshot=path)
+    shrink_log(data)
+    (data / DATABASE).unlink()
+    return path
+
+
+def test_a_snapshot_names_its_last_entry_and_the_log_that_continues_it(stopped, utl, data):
+    facts = facts_of(utl, snapshot_and_lose_database(data), "data")
+    last = read_member(resolve_layout(str(data), "")).entries[-1]
+    assert stopped.last.Index + 10 < facts.committed <= last.Index
+    assert facts.entries == {facts.committed: Fingerprint(last.Term)}
+    assert (facts.members, facts.continued_by) == ({stopped.identity.member_id}, {"data"})
+
+
+def test_the_log_of_a_restore_continues_no_snapshot_because_both_lack_the_v2_keys(utl, restored):
+    assert preview(utl, snapshot_and_lose_database(restored), restored)["code"] == "damaged"
+
+
+def test_a_choice_warns_only_about_a_log_with_other_writes(utl, data):
+    extend_log(copy(data, utl.directory / "longer"), [put(b"c", b"")])
+    assert preview(utl, "data", "longer", "--choose=longer")["warnings"] == []
+    (warning,) = preview(utl, "data", "longer", "--choose=data")["warnings"]
+    assert warning.startswith("longer may be ahead of the choice")
+
+
+def test_a_small_bump_stays_above_the_revisions_that_a_salvage_has_used(utl, data):
+    old = salvaging.apply(data, [put(b"a", b"newer value"), put(b"c", b"")])
+    segment(data).unlink()
+    replace_in(data / DATABASE, b"newer value", b"NEWER VALUE")
+    fields = recover(utl, data, "--allow-missing-log", "--bump-revision=1").fields
+    new = salvaging.serve(utl.directory / "new")
+    assert fields["new_revision"] == new.revision > new.keys[b"a"].mod_revision > old.revision
+
+
+def test_the_start_command_overrides_the_wal_dir_of_the_old_log(utl, data):
+    (data / "member/wal").rename(utl.directory / "log")
+    assert "--wal-dir=new/member/wal" in utl.run_ok("recover", data, "--from-wal-dir=log", "--data-dir=new")
+
+
+@pytest.mark.parametrize("key", [b"own", b"other"])
+def test_the_members_of_an_archive_are_read_unless_a_directory_has_its_whole_log(stopped, utl, data, key):
+    archive = archive_of(stopped, utl, put(key, b""), b"")
+    extend_log(data, [put(b"own", b""), b""])
+    flags = ("--choose=data", "--data-dir=data", "--in-place", "--skip-peer-check")
+    warnings = " ".join(preview(utl, "data", archive.url, *flags)["warnings"])
+    assert (f"timeline {TIMELINE_ID} may not be fenced" in warnings) == (key == b"other")
+
+
+def test_the_new_timeline_branches_at_the_last_request_that_the_archive_shares(stopped, utl, data):
+    archive = archive_of(stopped, utl, put(b"shared", b""), put(b"other", b""))
+    extend_log(data, [put(b"shared", b""), put(b"own", b"")])
+    with patch.object(recovery, "write_new_member", wraps=recovery.write_new_member) as write:
+        recover(utl, "data", archive.url, "--choose=data")
+    notes = dict(write.call_args.args[0].backup_notes)
+    assert notes[ORIGIN_KEY] == Origin(TIMELINE_ID, stopped.last.Index + 1).encode()
+
+
+@pytest.mark.parametrize("place", ["log", "base"])
+def test_a_write_of_the_parent_timeline_needs_a_choice_unless_a_directory_has_it(stopped, utl, data, place):
+    write = put(b"late", b"")
+    archive = archive_of(stopped, utl, *[write] * (place == "log"))
+    if place == "base":
+        add_base(archive.history, Entry(stopped.last.Term, stopped.last.Index + 1, data=write))
+    add_child(archive, stopped.last)
+    fields = preview(utl, archive.url)
+    assert f"timeline {TIMELINE_ID} may have acknowledged writes" in fields["reason"]
+    assert fields["recommended"] == f"{archive.url} --timeline={TIMELINE_ID}"
+    other_request = encode_request("put", PutRequest(key=b"late").SerializeToString(), 2, "", 0)
+    extend_log(copy(data, utl.directory / "other"), [other_request])
+    assert preview(utl, "other", archive.url)["code"] == "timeline"
+    extend_log(data, [write])
+    assert preview(utl, data, archive.url)["reason"].endswith("only other timelines have are left out")
+
+
+def test_a_later_base_of_the_parent_that_names_no_request_may_have_writes(stopped, utl):
+    archive = archive_of(stopped, utl)
+    add_child(archive, stopped.last)
+    assert preview(utl, archive.url)["chosen"] == archive.url
+    archive.history.base(stopped.last.Index + 1)
+    assert preview(utl, archive.url)["code"] == "timeline"
+
+
+def test_a_restored_child_whose_base_cannot_be_read_may_have_writes(stopped, utl, data):
+    archive = archive_of(stopped, utl)
+    add_child(archive, stopped.last, cluster_id=1)
+    assert f"timeline {CHILD_ID} may have acknowledged writes" in preview(utl, data, archive.url)["reason"]
+
+
+def test_the_doubt_between_unrelated_timelines_is_explained(utl, archive):
+    History(archive.history.store, CHILD_ID).base(5)
+    assert "the latest timeline continues no other one" in preview(utl, archive.url)["reason"]
+    assert "several timelines have that moment" in preview(utl, archive.url, "--revision=5")["reason"]

@@ -15,13 +15,14 @@ TIMELINE_ID = "00000000000000aa"
 
 
 class History:
-    """Writes one timeline."""
+    """Writes one timeline. `start` has fields of its `Timeline`."""
 
-    def __init__(self, store=None, timeline_id=TIMELINE_ID, *, salt=b"value", **keys):
+    def __init__(self, store=None, timeline_id=TIMELINE_ID, *, salt=b"value", start=None, **keys):
         self.store = MemoryStore() if store is None else store
         self.archive = Archive(self.store, **keys)
         self.id = timeline_id
-        self.timeline = Timeline(id=timeline_id, cluster_id=0xC1, created_ns=0, reason="first start")
+        usual = {"cluster_id": 0xC1, "created_ns": 0, "reason": "first start"}
+        self.timeline = Timeline(id=timeline_id, **usual | (start or {}))
         self.archive.create_timeline(self.timeline)
         self._salt = salt
         self._by_end = {}
