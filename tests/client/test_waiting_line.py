@@ -64,6 +64,32 @@ def test_close_frees_the_places_of_waiters_and_nothing_else(
         enter(client, "queue")
 
 
+def test_close_waits_for_a_slow_removal(shared_server, other, monkeypatch):
+    wait_removed = waiting_line.Claim.wait_removed
+    may_remove = threading.Event()
+
+    async def delay(_claim):
+        may_remove.wait(WAIT_S)
+
+    async def end_delay_and_wait(claim, timeout):
+        if timeout:
+            may_remove.set()
+        return await wait_removed(claim, timeout)
+
+    holder, _ = enter(other, "lock")
+    client = shared_server.client(timeout=WAIT_S)
+    waiter = client.lock("lock", ttl=TTL_S)
+    monkeypatch.setattr(waiter, "_before_removal", delay)
+    monkeypatch.setattr(waiting_line.Claim, "wait_removed", end_delay_and_wait)
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(waiter.acquire)
+        eventually(lambda: any(claim.watch for claim in list(client._claims.waiting)))
+        client.close()
+        keys = leased_keys(other)
+        may_remove.set()
+    assert keys == {holder.key}
+
+
 def test_signal_handler_can_close_the_client_of_the_waiter_that_it_interrupts(
     shared_server, other, monkeypatch
 ):
