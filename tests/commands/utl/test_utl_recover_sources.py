@@ -17,6 +17,7 @@ from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.format import Anchor, Mark
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_pb2
+from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.raft import codec
 from etcdpy.raft.messages import Entry, EntryType, HardState
@@ -342,6 +343,12 @@ def test_damage_in_an_old_segment_leaves_the_log_after_the_raft_snapshot_usable(
     assert facts_of(utl, data).unbroken_from == last.Index + 1
 
 
+def test_a_torn_end_of_the_log_is_reported(utl, data):
+    extend_log(data, [put(b"c", b"torn value")])
+    os.truncate(segment(data), segment(data).read_bytes().index(b"torn value"))
+    assert "the log ends in an unreadable record" in utl.run_ok("recover", data, "--data-dir=new")
+
+
 def test_an_archive_with_a_gap_is_unbroken_after_it(utl, archive):
     archive.history.log(12, 15, step=2)
     facts = facts_of(utl, archive.url)
@@ -351,7 +358,8 @@ def test_an_archive_with_a_gap_is_unbroken_after_it(utl, archive):
 def snapshot_and_lose_database(data):
     """Return a snapshot whose newest records are all in the member's log."""
     path = data.parent / "saved"
-    salvaging.apply(data, [put(b"%d" % n, b"") for n in range(10)], snapshot=path)
+    without_effect = Request(ID=1, Method="PUT", Path="/0/unknown").SerializeToString()
+    salvaging.apply(data, [without_effect, *(put(b"%d" % n, b"") for n in range(10))], snapshot=path)
     shrink_log(data)
     (data / DATABASE).unlink()
     return path
@@ -437,6 +445,13 @@ def test_a_restored_child_whose_base_cannot_be_read_may_have_writes(stopped, utl
     archive = archive_of(stopped, utl)
     add_child(archive, stopped.last, cluster_id=1)
     assert f"timeline {CHILD_ID} may have acknowledged writes" in preview(utl, data, archive.url)["reason"]
+
+
+def test_the_latest_timeline_is_used_on_request_although_a_directory_has_another(stopped, utl, data):
+    archive = archive_of(stopped, utl)
+    add_child(archive, stopped.last, cluster_id=1)
+    fields = preview(utl, data, archive.url, "--timeline=latest", f"--choose={archive.url}")
+    assert (fields["chosen"], fields["left_out_timelines"]) == (archive.url, {archive.url: [TIMELINE_ID]})
 
 
 def test_the_doubt_between_unrelated_timelines_is_explained(utl, archive):
