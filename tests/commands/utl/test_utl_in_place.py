@@ -19,6 +19,7 @@ from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover import recovery
 from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
 from etcdpy.server.startup.crash_note import CrashNote
 from etcdpy.storage.backend import Bucket
@@ -112,6 +113,19 @@ def test_each_attempt_begins_above_all_replaced_data_and_fences_it(utl, data):
     assert (third["name"], len(third["fenced_members"])) == ("m1", 4)
     (data / "member.before/snap/db").write_bytes(b"damage")
     assert "member.before cannot be read" in in_place(utl, "file")["warnings"][-1]
+
+
+def test_the_unknown_revision_of_a_copy_is_reported_unless_it_shares_the_chosen_history(utl, data):
+    kept = copy(data / "member", data / "member.before")
+    (kept / "snap/db").unlink()
+    for member in (data / "member", kept):
+        (member / "wal/history").write_bytes(encode_id(1))
+    assert in_place(utl, "data", "--dry-run")["warnings"] == []
+    in_place(utl, "data")
+    (data / "member/wal/history").write_bytes(encode_id(2))
+    assert "member.before cannot be read" in in_place(utl, "data", "--dry-run")["warnings"][0]
+    (kept / "snap/db").mkdir()  # unlike a missing permission, this stops root too
+    assert "member.before cannot be read" in in_place(utl, "data", "--dry-run")["warnings"][0]
 
 
 def test_the_data_of_etcd_counts_too(utl, data):

@@ -27,6 +27,7 @@ from etcdpy.server.disk.log_writer import snapshot_record
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage import wal
+from etcdpy.testing.ports import free_ports
 from tests.commands.utl import salvaging
 from tests.commands.utl.outages import recover
 from tests.commands.utl.salvaging import DATABASE, append, copy, delete, put, replace_in, segment
@@ -203,6 +204,27 @@ def test_a_database_that_is_ahead_of_its_log_adds_its_last_entry(stopped, utl, d
     shutil.copy(segment(stopped.unused), segment(data))
     facts = facts_of(utl, data)
     assert (facts.committed, facts.last_term) == (stopped.last.Index, stopped.last.Term)
+
+
+def test_a_member_that_only_the_log_has_is_damage_only_if_the_log_has_lost_its_end(stopped, utl, data):
+    record = json.dumps({"id": 7, "peerURLs": [f"http://127.0.0.1:{free_ports(1)[0]}"]})
+    addition = raft_pb2.ConfChange(id=1, node_id=7, context=record.encode())
+    entry = Entry(
+        stopped.last.Term, stopped.last.Index + 1, EntryType.CONF_CHANGE, addition.SerializeToString()
+    )
+    log, _ = wal.Log.open(data / "member/wal", wal.SnapshotRecord())
+    state = codec.encode_hard_state(HardState(entry.term, 0, entry.index))
+    log.append([(entry.index, codec.encode_entry(entry))], state, sync=True)
+    log.close()
+    shrink_log(data)
+    facts = facts_of(utl, data)
+    assert (7 in facts.members, facts.damage) == (True, "")
+    before_forcing = segment(data).read_bytes()
+    salvaging.serve(data, force_new_cluster=True)
+    segment(data).write_bytes(before_forcing)
+    facts = facts_of(utl, data)
+    assert facts.is_end_unknown
+    assert "may have removed members" in facts.damage
 
 
 def test_a_log_that_is_ahead_of_its_database_gives_the_commit_index(stopped, utl, data):
