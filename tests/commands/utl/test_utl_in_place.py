@@ -109,6 +109,7 @@ def test_each_attempt_begins_above_all_replaced_data_and_fences_it(utl, data):
     assert "data is ahead of the choice" in second["warnings"][0]
     (data / "member").rename(data / "member.before")
     third = in_place(utl, "file")
+    assert any("member.before is ahead of the choice" in warning for warning in third["warnings"])
     assert [result["new_revision"] // BILLION for result in (first, second, third)] == [1, 2, 3]
     assert (third["name"], len(third["fenced_members"])) == ("m1", 4)
     (data / "member.before/snap/db").write_bytes(b"damage")

@@ -303,11 +303,8 @@ class Recovery:
         if replaced is not None and replaced.current is not None and replaced.source not in directories:
             others.append((replaced.source or replaced.current).facts)
             directories += filter(None, [replaced.source])
-        if replaced is not None and replaced.current is None:
-            # No earlier report has described data that was set aside by hand, or by Compose's script.
-            for copy in (old.facts for old in replaced.all):
-                if copy.cluster_id == chosen.cluster_id or copy.revision_max > chosen.revision_max:
-                    others.append(copy)
+        if replaced is not None:
+            others += replaced.unreported_copies(chosen)
         has_moment = not {"revision", "time", "index"}.isdisjoint(self._options.given)
         for snapshot in (source.facts for source in self._snapshots):
             if snapshot.revision == chosen.revision_max and snapshot.committed > chosen.last_index:

@@ -80,6 +80,19 @@ class Replaced:
     def members(self) -> OldMembers:
         return OldMembers() if self.current is None else self.current.members
 
+    def unreported_copies(self, chosen: Facts) -> list[Facts]:
+        """Return the copies that may be ahead of the choice, if no earlier recovery has warned of them.
+
+        That is so if the member has no data, because a person or Compose's script has set it aside.
+        """
+        if self.current is not None:
+            return []
+        return [
+            old.facts
+            for old in self.all
+            if old.facts.cluster_id == chosen.cluster_id or old.facts.revision_max > chosen.revision_max
+        ]
+
 
 def is_same_place(first: Layout, second: Layout) -> bool:
     return first.snap_dir.resolve() == second.snap_dir.resolve()
