@@ -109,11 +109,15 @@ def _node_token(event: Any, line: int) -> Token:
 
 
 def _lines_with_comment_as_value(text: str) -> Iterator[int]:
-    line, position = 1, 0
-    for found in _COMMENT_AS_VALUE.finditer(text):
-        line += text.count("\n", position, found.start())
-        position = found.start()
-        yield line
+    line = 1
+    position = 0
+    # Trying the whole pattern at each character doubles the time to read a file, so find a `#` first.
+    for comment in re.finditer("#.*", text):
+        start = text.rfind("\n", 0, comment.start()) + 1
+        if _COMMENT_AS_VALUE.search(text, start, comment.end()):
+            line += text.count("\n", position, start)
+            position = start
+            yield line
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
