@@ -1,9 +1,8 @@
-"""The API server and the controller manager keep running through the steps of lost-quorum.md."""
+"""The API server and the controller manager keep running through the steps of disaster-recovery.md."""
 
 import contextlib
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -13,7 +12,7 @@ import pytest
 
 from etcdpy.client import prefix
 from tests.deploy.control_plane import path_with_programs, running_control_plane
-from tests.manual.page import ROOT
+from tests.node.rig import blocks
 from tests.operations.backup.drill import wait_until_archived
 from tests.support.application import Application
 from tests.support.programs import clean_environment
@@ -84,11 +83,9 @@ def test_kubernetes_works_after_a_lagging_survivor_is_recovered(
 
 def follow_the_page(cluster, stack, *, has_archive):
     """Run the page's commands with the cluster's own paths and URLs. The members run until `stack` closes."""
-    page = (ROOT / "docs/operate/lost-quorum.md").read_text()
-    section = page[page.index("## Recover the cluster") : page.index("## Check")]
-    sources, build, start, join = re.findall(r"```sh\n([^`]+)", section)
-    if not has_archive:
-        sources = sources.replace(" file://$PWD/archive", "")
+    build = blocks("docs/operate/disaster-recovery.md", "Recover the cluster")[0]
+    sources = "ARCHIVE=file://$PWD/archive\n" if has_archive else "ARCHIVE=\n"
+    start = blocks("docs/operate/cluster.md", "Start a member")[0].partition("\n")[2].strip()
 
     def run(block):
         for number, member in enumerate(cluster.members, 1):
@@ -102,5 +99,6 @@ def follow_the_page(cluster, stack, *, has_archive):
         return process
 
     assert run(sources + build).wait() == 0
-    for block in (start, join, join.replace("m2", "m3").replace("10.0.0.2", "10.0.0.3")):
-        run(block)
+    for number in (1, 2, 3):
+        join = " --join=http://10.0.0.1:2379" if number > 1 else ""
+        run(start.replace("$NAME", f"m{number}").replace("$HOST", f"10.0.0.{number}") + join)
