@@ -34,7 +34,9 @@ if TYPE_CHECKING:
 
 
 class TimelineChoice:
-    """Chooses a timeline, and finds the writes that the choice would give up. Call `choose` first.
+    """Selects which of an archive's timelines to recover, and checks whether that would lose writes.
+
+    `choose` sets the attributes.
 
     Attributes:
         doubt: why the operator has to choose, or an empty text.
