@@ -40,13 +40,15 @@ for argument; do
     esac
 done
 [ -z "$without" ] || [ -n "$recovers$snapshot" ] || fail "--without needs --recover or --snapshot"
-[ -z "$keys" ] || [ -z "$snapshot" ] || fail "--identity and --snapshot cannot be combined. A snapshot needs no key." \
-    "With --recover, pass --without=archive or the --choose of another source, or leave out the snapshot"
-[ -z "$keys" ] || set -- "$@" --identity=/dev/stdin
+[ -z "$snapshot" ] || [ -r "$snapshot" ] || fail "cannot read $snapshot, and nothing was deleted"
+[ -z "$keys" ] || set -- "$@" --identity=/dev/fd/3
 
-# The private keys or the snapshot reach the container on its standard input, so that they are never stored there.
+# The private keys must never be stored in the container. So they are the first line of its standard input, with form
+# feeds for their line breaks. The snapshot follows.
 print_input() {
-    if [ -n "$snapshot" ]; then cat -- "$snapshot"; else printf '%s\n' "$keys"; fi
+    printf '%s' "$keys" | tr '\n' '\f'
+    echo
+    [ -z "$snapshot" ] || cat -- "$snapshot"
 }
 
 # in_volume MEMBER COMMANDS
@@ -103,17 +105,23 @@ IFS='
 unfinished="stopped halfway. Run this again before you start the members"
 state="nothing was deleted"
 [ -z "$renamed" ] || state="an earlier run $unfinished"
-advice="If you have to choose, give this script --choose or --timeline"
-if [ -n "$snapshot" ] && [ -z "$recovers" ]; then
-    advice="If the archive cannot be read, pass --without=archive, and a --bump-revision above every revision that clients have seen"
-fi
+choice="If you have to choose, give this script --choose or --timeline"
+lost_archive="If the archive is lost, pass --without=archive, and a --bump-revision above every revision that clients have seen"
+advice=$choice
+[ -z "$snapshot" ] || advice=$lost_archive
+[ -z "$recovers" ] || advice="$choice. $lost_archive"
 failed="the trial restore failed, and $state. $advice"
 print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
     --env "CHECKS_LOGIN=$checks_login" --env "IS_SNAPSHOT=${snapshot:+yes}" --env "RECOVERS=$recovers" \
     --env "REPLACED=$replaced" --env "WITHOUT=$without" m1 sh -ec '
+    IFS= read -r keys
+    exec 4<&0
     archive=${ETCD_BACKUP_URL:-none}
     case $archive in /*) archive=file://$archive ;; esac
-    case $WITHOUT in *" archive "*) archive=none ;; esac
+    if [ "$archive" != none ] && [ "${WITHOUT#* archive }" != "$WITHOUT" ]; then
+        echo "Warning: the archive is left out. Writes that only it has will be missing, and its revisions may be reused" >&2
+        archive=none
+    fi
     takes_archive=
     if [ -n "$RECOVERS" ]; then
         [ "$archive" = none ] || set -- "$@" "$archive"
@@ -145,10 +153,10 @@ print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
     done
 
     # The names of stopped containers can resolve to other hosts. The printed next steps do not apply to Compose.
-    {
+    printf "%s\n" "$keys" | tr "\f" "\n" | {
         etcdpyutl recover "$@" ${IS_SNAPSHOT:+/dev/stdin} --data-dir=member.trial --in-place --skip-peer-check \
             --name=m1 --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS" && touch member.trial/built
-    } | sed "/^Next steps:/,\$d"
+    } 3<&0 <&4 | sed "/^Next steps:/,\$d"
     test -e member.trial/built
     from_dotenv=${ETCDPY_DOTENV_ETCD_ROOT_PASSWORD_FILE:-}${ETCDPY_DOTENV_ETCD_ROOT_PASSWORD:-}
     if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}$from_dotenv" ]; then

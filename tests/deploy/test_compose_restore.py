@@ -72,6 +72,15 @@ def write_archive(stage, project, *flags, has_login=False):
     return server
 
 
+def write_archive_beyond_snapshot(stage, project, *flags):
+    server = write_archive(stage, project, *flags)
+    server.start()
+    with Client(server.endpoint, timeout=30) as client:
+        client.put("after", "the snapshot")
+    assert stage.ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT)[0] == 0
+    server.stop()
+
+
 def restore(project, *flags, source="--timeline=latest", **variables):
     variables.setdefault("ETCD_BACKUP_URL", (project / "m1/archive").as_uri())
     variables |= {
@@ -109,7 +118,7 @@ def test_restore_keeps_the_old_data_and_all_other_files(own_stage, project):  # 
 def test_snapshot_without_authentication_does_not_open_the_secure_cluster(own_stage, project):  # noqa: F811
     write_archive(own_stage, project)
     before = listing(project)
-    assert "nothing was deleted" in restore(project, source="--snapshot=missing.db").stderr
+    assert "missing.db, and nothing was deleted" in restore(project, source="--snapshot=missing.db").stderr
     refused = restore(project, source=SNAPSHOT, ETCD_ROOT_PASSWORD_FILE="secret")
     assert "has no authentication" in refused.stderr
     assert listing(project) == before
@@ -211,15 +220,12 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
         return int(re.search(r"new cluster, at revision (\d+)", done.stdout)[1]), done.stderr
 
     flags = [f"--backup-recipient={generate_identity()[1]}"] if is_encrypted else []
-    server = write_archive(own_stage, project, *flags)
-    server.start()
-    with Client(server.endpoint, timeout=30) as client:
-        client.put("after", "the snapshot")
-    assert own_stage.ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT)[0] == 0
-    server.stop()
+    write_archive_beyond_snapshot(own_stage, project, *flags)
 
     assert restore_without_volumes()[0] == 1_000_000_003
-    assert restore_without_volumes("--without=archive")[0] == 1_000_000_002
+    revision, warnings = restore_without_volumes("--without=archive")
+    assert revision == 1_000_000_002
+    assert "the archive is left out" in warnings
     for path in list(project.glob("m1/archive/*/*/[0-9]*")):
         path.unlink()
     assert restore_without_volumes()[0] == 1_000_000_002
@@ -227,3 +233,26 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
     assert "archive is empty" in restore_without_volumes()[1]
     refused = restore(project, source=SNAPSHOT, ETCD_BACKUP_URL="unreadable://archive")
     assert "pass --without=archive" in refused.stderr
+    assert "pass --without=archive" in restore(project, source="--recover").stderr
+
+
+@pytest.mark.slow
+def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):  # noqa: F811
+    identity, recipient = generate_identity()
+    (project / "key").write_text(identity, newline="\r\n")
+    (project / "other-key").write_text(generate_identity()[0])
+    write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={recipient}")
+
+    for flags, writes in (
+        (["--recover", SNAPSHOT], 2),
+        (["--timeline=latest"], 2),
+        ([SNAPSHOT], 1),
+        ([SNAPSHOT, "--without=archive"], 1),
+    ):
+        for data in list(project.glob("m?/member*")):
+            shutil.rmtree(data)
+        done = restore(project, "--identity=other-key", "--identity=key", *flags[1:], source=flags[0])
+        assert done.returncode == 0, done.stderr
+        assert "may not be fenced" not in done.stdout + done.stderr
+        with open_backup(project / "m1/member/snap/db") as contents:
+            assert sum(bool(record) for _, record in contents.items(Bucket.KEY)) == writes
