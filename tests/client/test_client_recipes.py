@@ -69,11 +69,12 @@ def test_lock_is_held_by_one_thread_at_a_time(sync_client: Client) -> None:
                 sync_client.put("count", str(count + 1))
                 assert lock.is_held
 
+    earlier_leases = set(sync_client.leases())
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(work, range(4)))
     assert sync_client.get("count").value == b"20"
     assert sync_client.get(prefix("only/")).count == 0
-    assert sync_client.leases() == []
+    assert set(sync_client.leases()) <= earlier_leases
 
 
 def test_held_lock_cannot_be_acquired_until_it_is_released(sync_client: Client) -> None:

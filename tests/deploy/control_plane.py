@@ -8,6 +8,7 @@ import os
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from etcdpy.testing.ports import free_ports
@@ -98,5 +99,9 @@ def call(url: str, body: object = None, method: str = "PATCH") -> Any:
     if body is not None:
         form = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         request = Request(url, json.dumps(body).encode(), {"Content-Type": form}, method=method)
-    with build_opener(ProxyHandler({})).open(request, timeout=30) as response:
-        return json.load(response)
+    try:
+        with build_opener(ProxyHandler({})).open(request, timeout=30) as response:
+            return json.load(response)
+    except HTTPError as error:
+        with error:
+            raise AssertionError(error.read().decode()) from None

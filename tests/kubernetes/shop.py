@@ -4,7 +4,6 @@ import base64
 import itertools
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from urllib.error import HTTPError
 
 from tests.deploy.control_plane import call
 from tests.kubernetes.node import patiently
@@ -37,11 +36,7 @@ class Namespace:
     def send(self, resource, suffix="", *request):
         group = f"apis/{self.group}/v1" if resource == "databases" else GROUPS.get(resource, "api/v1")
         scope = "" if resource in CLUSTER_WIDE else f"namespaces/{self.name}/"
-        try:
-            return call(f"{self.api}/{group}/{scope}{resource}{suffix}", *request)
-        except HTTPError as error:
-            with error:
-                raise AssertionError(error.read().decode()) from None
+        return call(f"{self.api}/{group}/{scope}{resource}{suffix}", *request)
 
     def create(self, resource, name, owner=None, metadata=(), **fields):
         metadata = {"name": name, **dict(metadata)}
