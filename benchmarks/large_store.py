@@ -2,6 +2,7 @@
 
     python -m benchmarks.large_store prepare --directory D [--keys 10000000] [--value-bytes 100]
     python -m benchmarks.large_store measure --directory D [--keys 10000000] [--save large_store]
+    python -m benchmarks.large_store compare --directory D [--keys 10000000] [--save large_store]
 
 `prepare` creates the same store for both servers (see `store_files`). For ten million keys, this takes some
 minutes and 9 GB of disk. `--keys 100000000 --value-bytes 16 --kinds etcdpy` needs 15 GB. `measure` can be
@@ -12,6 +13,9 @@ Resident memory does not include pages of files, which the kernel can reclaim at
 keys, and put new and existing keys, randomly distributed over all keys. The same calls run alternately on an
 almost empty store; the result contains the ratio of the medians. The exit code is 1 if etcdpy needs more than
 2 s for a start or more than 300 MiB.
+
+`measure` runs one server after the other. `compare` starts both, and lets them take turns at the gets and
+puts. Its new keys are new only in the first run after `prepare`.
 """
 
 from __future__ import annotations
@@ -21,6 +25,8 @@ import json
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -79,6 +85,13 @@ def call_rate(server: Server, operation: str, keys: int, **settings: int) -> flo
     return run_loadgen(server.endpoint, operation, **load, **settings).rate
 
 
+def large_rate(server: Server, kind: str, keys: int, skip: int) -> float:
+    """Return the rate of one of `CALL_KINDS` on the large store."""
+    if kind == "get":
+        return call_rate(server, "get", keys, skip=skip + DRAWN_KEYS // 2)
+    return call_rate(server, "put", keys, offset=1 if kind == "new" else 0, skip=skip)
+
+
 def call_rates(small: Server, large: Server, keys: int, rounds: int) -> dict[str, object]:
     """Return the rates of puts of new and of existing keys, and of gets, alternately on both stores.
 
@@ -89,11 +102,11 @@ def call_rates(small: Server, large: Server, keys: int, rounds: int) -> dict[str
         skip = number * CALLS
         measured = {
             "new_small": call_rate(small, "put", CALLS, offset=1 + skip * STRIDE),
-            "new_large": call_rate(large, "put", keys, offset=1, skip=skip),
+            "new_large": large_rate(large, "new", keys, skip),
             "present_small": call_rate(small, "put", SMALL_KEYS),
-            "present_large": call_rate(large, "put", keys, skip=skip),
+            "present_large": large_rate(large, "present", keys, skip),
             "get_small": call_rate(small, "get", SMALL_KEYS),
-            "get_large": call_rate(large, "get", keys, skip=skip + DRAWN_KEYS // 2),
+            "get_large": large_rate(large, "get", keys, skip),
         }
         for name, rate in measured.items() if number else ():
             rates[name].append(rate)
@@ -166,6 +179,28 @@ def measure(server: Server, keys: int, rounds: int, put_rounds: int) -> dict[str
     return result
 
 
+def compare(servers: dict[str, Server], keys: int, rounds: int) -> dict[str, Any]:
+    """Return the start and the rates of each server. The first round is a warm-up."""
+    result: dict[str, Any] = {}
+    with ExitStack() as running:
+        for name, server in servers.items():
+            running.callback(server.kill)
+            read_into_cache(database_of(server))
+            result[name] = {
+                "file_mib": database_of(server).stat().st_size >> 20,
+                "start_s": round(start_seconds(server, keys), 3),
+                "calls_per_s": {kind: [] for kind in CALL_KINDS},
+            }
+        for number in range(rounds + 1):
+            for kind, (name, server) in product(CALL_KINDS, servers.items()):
+                rate = large_rate(server, kind, keys, number * CALLS)
+                if number:
+                    result[name]["calls_per_s"][kind].append(round(rate))
+        for name, server in servers.items():
+            result[name]["memory_after_puts_mib"] = memory_mib(server)
+    return result
+
+
 def is_within_limits(result: dict[str, Any]) -> bool:
     starts = [*result["start_s"], *result["start_after_kill_s"], result["start_after_puts_and_kill_s"]]
     memory = [figures["own"] for name, figures in result.items() if name.startswith("memory_")]
@@ -198,7 +233,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("step", choices=("prepare", "measure"))
+    parser.add_argument("step", choices=("prepare", "measure", "compare"))
     parser.add_argument("--directory", type=Path, required=True)
     parser.add_argument("--keys", type=int, default=10_000_000)
     parser.add_argument("--value-bytes", type=int, default=100, help="of the prepared keys")
@@ -217,6 +252,10 @@ def main() -> int:
             prepare(name, options.directory, options.keys, options.value_bytes)
         return 0
     result: dict[str, Any] = {"machine": machine(), "keys": options.keys}
+    if options.step == "compare":
+        servers = {name: prepared_server(name, options.directory) for name in options.kinds.split(",")}
+        report(result | compare(servers, options.keys, options.put_rounds), options.save)
+        return 0
     for name in options.kinds.split(","):
         server = prepared_server(name, options.directory)
         try:
