@@ -77,9 +77,11 @@ def positive(text: str) -> int:
 def moment(text: str) -> str:
     """Refuse an age such as 10m. It would count from the start of a Job, which can be much later."""
     try:
-        time.strptime(re.sub(r"\.\d+", "", text), "%Y-%m-%dT%H:%M:%S%z")
+        zone = time.strptime(re.sub(r"\.\d+", "", text), "%Y-%m-%dT%H:%M:%S%z").tm_gmtoff
     except ValueError:
-        raise argparse.ArgumentTypeError("write a time with its zone, such as 2026-01-31T14:05:00Z") from None
+        zone = None
+    if zone is None:  # in Python 3.15, %z also matches a missing zone
+        raise argparse.ArgumentTypeError("write a time with its zone, such as 2026-01-31T14:05:00Z")
     return text
 
 
